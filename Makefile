@@ -28,6 +28,7 @@ test: setup-tests lint ## Everything that CI checks
 soak: setup-tests build ## The same tests with their whole number of rounds, and the timing statistics
 	HAY_SOAK=1 $(CARGO) test --release -p hay-tests -- --nocapture
 	HAY_SOAK=1 $(CARGO) test --release -p hay-simulation -- --nocapture
+	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 
 build: setup ## target/release/hay
 	@[ -d target/release/deps ] || echo "First build: about 10 minutes on 2 cores."

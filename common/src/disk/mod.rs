@@ -2,6 +2,9 @@
 //!
 //! All calls block. None may be made on an async thread but [`DiskFile::try_read_cached`], which never waits for a disk (but for memory
 //! that was swapped out, where files live in it).
+//!
+//! Calls that change something know the line that they come from (`#[track_caller]`). Those lines are the crash points: a disk of the
+//! tests ends its process at each of them (decision 0089).
 
 mod publish;
 mod real;
@@ -38,6 +41,7 @@ pub struct Space {
 /// A directory tree. A stat error is never taken for "absent": only `NotFound` is.
 pub trait Disk: Send + Sync + 'static {
     /// Opens or creates a file.
+    #[track_caller]
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens a file, which must exist, to read what the medium holds of it: past what is cached, as far as that can be done, and
     /// without driving out what others have cached.
@@ -45,16 +49,20 @@ pub trait Disk: Send + Sync + 'static {
         self.open(path, OpenMode::Read)
     }
     /// Creates a directory and those above it; not yet durable: see [`Disk::sync_dir`].
+    #[track_caller]
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// The names in a directory, sorted.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
     /// The length of a file, or `None` where nothing is.
     fn file_len(&self, path: &Path) -> io::Result<Option<u64>>;
     /// Moves a file over another in the same file system.
+    #[track_caller]
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
+    #[track_caller]
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Makes created, renamed and removed names of a directory durable.
+    #[track_caller]
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Room on the file system that holds `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
@@ -88,16 +96,21 @@ pub trait DiskFile: Send + Sync {
     /// can't tell). Where only the first part is cached, that part. May be called on an async thread.
     fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>>;
     /// Writes all of `parts`, one after the other, from `offset`.
+    #[track_caller]
     fn write_all_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> io::Result<()>;
     /// As [`DiskFile::write_all_at`], and on disk when it returns. Nothing is said of what others have written meanwhile.
+    #[track_caller]
     fn write_synced_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> Result<(), SyncedWriteError> {
         write_then_sync(self, parts, offset)
     }
     /// `fdatasync`. After an error the file's unsynced content is unknown: never call it again to make sure.
+    #[track_caller]
     fn sync_data(&self) -> io::Result<()>;
     /// Writes zeros from `from` to `to` and syncs them, so that later syncs below `to` need no journal.
+    #[track_caller]
     fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()>;
     /// Cuts or extends the file.
+    #[track_caller]
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Its length now.
     fn len(&self) -> io::Result<u64>;
@@ -107,6 +120,7 @@ pub trait DiskFile: Send + Sync {
     }
 }
 
+#[track_caller]
 fn write_then_sync(
     file: &(impl DiskFile + ?Sized),
     parts: &[io::IoSlice<'_>],

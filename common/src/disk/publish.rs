@@ -9,6 +9,7 @@ use super::{Disk, DiskFile, OpenMode};
 ///
 /// # Errors
 /// Those of the disk. The old content stands unless the rename was reached.
+#[track_caller]
 pub fn atomic_publish(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     publish_with(disk, path, |file| file.write_all_at(&[io::IoSlice::new(bytes)], 0))
 }
@@ -18,6 +19,7 @@ pub fn atomic_publish(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<
 ///
 /// # Errors
 /// Those of `write` and of the disk. The old content stands unless the rename was reached.
+#[track_caller]
 pub fn publish_with(
     disk: &dyn Disk,
     path: &Path,

@@ -70,6 +70,8 @@ fn is_the_same(mode: IndexMode) {
         "files_of_a_newer_format",
         "files_of_two_writings",
         "a_file_cut_at_every_byte",
+        // It goes through the kinds of index by itself.
+        "killed::points",
     ] {
         tests.extend(["--skip", other]);
     }

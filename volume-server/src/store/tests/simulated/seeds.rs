@@ -64,17 +64,12 @@ fn one_step(machine: &mut Machine, choices: &mut Choices) -> Verdict {
 #[test]
 fn whatever_the_disk_does_nothing_acknowledged_is_lost_and_nothing_wrong_is_served() {
     let first = told("HAY_FIRST_SEED").unwrap_or(0);
+    let mut before = None;
     for seed in first..first + told("HAY_SEEDS").unwrap_or(1000) {
-        run(seed).unwrap();
+        let trace = run(seed).unwrap();
+        assert_eq!(trace, run(seed).unwrap(), "seed {seed} gives another history the second time");
+        assert_ne!(before.replace(trace), Some(trace), "seed {seed} gives the history of the one before");
     }
-}
-
-#[test]
-fn a_seed_gives_the_same_history_twice() {
-    let seeds = 0..30;
-    let traces: Vec<Trace> = seeds.clone().map(|seed| run(seed).unwrap()).collect();
-    assert_eq!(traces, seeds.map(|seed| run(seed).unwrap()).collect::<Vec<_>>());
-    assert!(traces.windows(2).all(|two| two[0] != two[1]));
 }
 
 #[test]

@@ -405,7 +405,8 @@ impl Machine {
             return Ok(false);
         }
         let volume = self.volume(id);
-        volume.has_failed = volume.has_failed.filter(|has_failed| !has_failed);
+        let had_failed = volume.has_failed;
+        volume.has_failed = had_failed.filter(|has_failed| !has_failed);
         (self.compacting, self.during) = (None, self.expected.clone());
         let work = |store: &Store| -> Result<(), String> {
             if !is_begun {
@@ -419,7 +420,7 @@ impl Machine {
         let Ok(compacted) = self.ask(|store| Ok(work(store))) else { return Ok(true) };
         match compacted {
             Ok(()) if is_whole => self.volume(id).has_failed = Some(false),
-            Ok(()) => self.compacting = Some(id),
+            Ok(()) => (self.compacting, self.volume(id).has_failed) = (Some(id), had_failed),
             Err(wrong) => self.refused(&std::io::Error::other(wrong))?,
         }
         Ok(true)

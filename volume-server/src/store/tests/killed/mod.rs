@@ -1,7 +1,11 @@
 //! Real processes that append, delete, seal and compact, killed with -9 at any moment. What each was told stands in a diary that
 //! outlives it; whoever opens the directory next must find that.
 //!
-//! `HAY_ROUNDS` says how often; `HAY_SOAK=1` is 500 times.
+//! `HAY_ROUNDS` says how often; `HAY_SOAK=1` is 500 times. Others are killed at each crash point in turn: see [`points`].
+
+mod dying;
+mod life;
+mod points;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -158,8 +162,15 @@ fn one_process_that_appends_deletes_and_compacts() {
 
 /// Everything that it was told is so.
 fn verify(dir: &Path) {
-    let (fates, ..) = Diary::read(dir);
     let store = open(&dir.join("volumes"));
+    is_as_told(&store, dir);
+    assert!(store.infos().iter().all(|info| info.read_only.is_none()));
+    store.close();
+}
+
+/// What the diary in `dir` says was stored is there and whole, what was deleted is not, and nothing is left half done.
+fn is_as_told(store: &Store, dir: &Path) {
+    let (fates, ..) = Diary::read(dir);
     for ((volume, key), fate) in fates {
         match block_on(store.read(volume, NeedleKey(key), Cookie(1))) {
             Ok(found) => {
@@ -172,9 +183,8 @@ fn verify(dir: &Path) {
             }
         }
     }
-    assert!(store.infos().iter().all(|info| info.read_only.is_none()) && store.broken().is_empty());
+    assert_eq!(store.broken(), []);
     assert_eq!(files_like(&dir.join("volumes"), ".anew."), Vec::<PathBuf>::new());
-    store.close();
 }
 
 /// A process that nobody but its killer ends: a test that fails does so too.
@@ -187,11 +197,17 @@ impl Drop for Victim {
     }
 }
 
-fn start(dir: &Path) -> Victim {
+/// One of the tests here as a process of its own, which works in `dir`.
+fn process(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    let name = "store::tests::killed::one_process_that_appends_deletes_and_compacts";
-    command.args(["--exact", name, "--nocapture", "--test-threads=1"]).env(WORKS_IN, dir);
-    Victim(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap())
+    let name = format!("store::tests::killed::{test}");
+    command.args(["--exact", &name, "--nocapture", "--test-threads=1"]).env(WORKS_IN, dir);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+}
+
+fn start(dir: &Path) -> Victim {
+    Victim(process("one_process_that_appends_deletes_and_compacts", dir).spawn().unwrap())
 }
 
 /// Waits until it has done something, and for a moment more; then kills it. Whether that hit a compaction.
@@ -215,11 +231,11 @@ fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
 
 #[test]
 fn processes_that_are_killed_while_they_compact_lose_nothing_acknowledged() {
-    let in_test = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 20 };
+    let in_test = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 50 };
     let rounds = std::env::var("HAY_ROUNDS").map_or(in_test, |text| text.parse().unwrap());
     let seed = std::env::var("HAY_SEED")
         .map_or_else(|_| u64::from(std::process::id()), |text| text.parse().unwrap());
-    println!("seed {seed}");
+    println!("HAY_SEED={seed} HAY_ROUNDS={rounds} repeats this");
     let mut random = StdRng::seed_from_u64(seed);
     let (mut hit, mut compactions) = (0, 0);
     for first in (0..rounds).step_by(LIVES as usize) {

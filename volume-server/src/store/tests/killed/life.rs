@@ -1,0 +1,251 @@
+//! What the processes do that are killed at crash points: together they come to every line of the store that changes the disk. And what
+//! must hold when another process has started on what one has left.
+
+use std::io::ErrorKind;
+
+use hay_common::model::Durability;
+
+use super::super::disk::{Call, Fault, FaultyDisk};
+use super::dying::{Course, Dying};
+use super::*;
+use crate::store::check::Directory;
+
+/// A life, and its name.
+pub(super) type Named = (&'static str, fn(&Life));
+
+pub(super) const LIVES: [Named; 7] = [
+    ("appends", appends),
+    ("compaction", compaction),
+    ("repair", repair),
+    ("removal", removal),
+    ("recovery", recovery),
+    ("fsck", fsck),
+    ("indexes", indexes),
+];
+
+const LATER: Epoch = Epoch(EPOCH.0 + 1);
+/// Beside the diary: a volume was made read-only on purpose.
+const FAILED: &str = "failed";
+/// … and a state file was taken away: only `hay fsck --repair` makes another.
+const STATELESS: &str = "stateless";
+
+/// Where a process works, and with what.
+pub(super) struct Life {
+    dir: PathBuf,
+    faults: FaultyDisk,
+    disk: SharedDisk,
+    diary: Diary,
+}
+
+/// Does all of a life in `dir`, unless the course ends it.
+pub(super) fn lead(dir: &Path, course: Arc<Course>, live: fn(&Life)) {
+    let faults = FaultyDisk::default();
+    let disk = Dying::around(Arc::new(faults.clone()), course);
+    live(&Life { dir: dir.to_owned(), faults, disk, diary: Diary::open(dir) });
+}
+
+/// A process that starts on what another has left finds what that was told, and every volume does what it did before.
+pub(super) fn goes_on(dir: &Path) {
+    let volumes = dir.join("volumes");
+    if dir.join(STATELESS).exists() {
+        super::super::checks::repair(&volumes);
+    }
+    let store = open(&volumes);
+    is_as_told(&store, dir);
+    for info in store.infos() {
+        if let Some(reason) = &info.read_only {
+            assert!(dir.join(FAILED).exists(), "volume {} is read-only: {reason}", info.id);
+        } else if info.state == VolumeState::Sealed {
+            compact(&store, info.id).unwrap();
+        } else {
+            assert_eq!(block_on(store.append(info.id, vec![one(LATER, 1000)])), [Ok(())]);
+        }
+    }
+    is_as_told(&store, dir);
+    store.close();
+}
+
+impl Life {
+    fn volumes(&self) -> PathBuf {
+        self.dir.join("volumes")
+    }
+
+    fn file(&self, volume: VolumeId, ending: &str) -> PathBuf {
+        vol(&self.volumes(), volume).with_extension(ending)
+    }
+
+    fn start_with(&self, change: impl FnOnce(&mut StoreConfig)) -> Store {
+        let mut config = StoreConfig { zero_ahead_bytes: 64 << 10, ..config(&self.volumes()) };
+        change(&mut config);
+        Store::open(config, self.disk.clone(), SystemClock::shared(), SystemRandom::shared().unwrap())
+            .unwrap()
+    }
+
+    fn start(&self) -> Store {
+        self.start_with(|_| ())
+    }
+
+    /// A store with needles 1 to 4 in a volume of this class.
+    fn start_filled(&self, volume: VolumeId, class: SizeClass) -> Store {
+        let store = self.start();
+        store.create(volume, EPOCH, class).unwrap();
+        self.put(&store, volume, EPOCH, &[1, 2, 3, 4]);
+        store
+    }
+
+    fn put(&self, store: &Store, volume: VolumeId, epoch: Epoch, keys: &[u128]) {
+        self.diary.note("sends", volume, keys);
+        let answers = block_on(store.append(volume, keys.iter().map(|key| one(epoch, *key)).collect()));
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        self.diary.note("stored", volume, keys);
+    }
+
+    fn delete(&self, store: &Store, volume: VolumeId, key: u128) -> Result<(), DeleteError> {
+        self.diary.note("deletes", volume, &[key]);
+        assert_eq!(store.delete(volume, vec![(NeedleKey(key), Cookie(1))])?, 1);
+        self.diary.note("deleted", volume, &[key]);
+        Ok(())
+    }
+
+    fn seal(&self, store: &Store, volume: VolumeId) {
+        store.seal(volume, EPOCH).unwrap();
+        wait_until_cut(store, volume);
+    }
+
+    /// The next such call fails so; of a write some bytes are there.
+    fn fails_once(&self, call: Call, ends_with: &'static str, kind: ErrorKind) {
+        self.faults.set(Fault { call, ends_with, kind, partial: 9, once: true });
+    }
+
+    fn remember(&self, what: &str) {
+        std::fs::write(self.dir.join(what), []).unwrap();
+    }
+
+    fn fsck(&self) {
+        let directory = Directory::open(self.disk.clone(), &self.volumes()).unwrap();
+        let mut report = directory.check(&|_| ()).unwrap();
+        directory.repair(&mut report, true, &SystemClock::shared()).unwrap();
+    }
+}
+
+fn stop(store: Store) {
+    store.close();
+}
+
+/// Changes a file at once, as a medium would: no kill comes in the middle of that.
+fn spoil(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = std::fs::read(path).unwrap();
+    change(&mut bytes);
+    std::fs::write(path, bytes).unwrap();
+}
+
+/// Into zeros and into a file that grows, by a newer epoch, against a full disk; tombstones and checkpoints, synced and not.
+fn appends(life: &Life) {
+    let store = life.start_filled(SMALL, SizeClass::Small);
+    life.put(&store, SMALL, LATER, &[5, 6]);
+    life.delete(&store, SMALL, 2).unwrap();
+    store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
+    life.put(&store, LARGE, EPOCH, &[1]);
+    life.fails_once(Call::Write, "8.vol", ErrorKind::StorageFull);
+    assert_eq!(block_on(store.append(LARGE, vec![one(EPOCH, 2)])), [Err(AppendError::StorageFull)]);
+    stop(store);
+    let store = life.start_with(|config| config.durability = Durability::Async);
+    life.put(&store, LARGE, EPOCH, &[3]);
+    stop(store);
+}
+
+/// A seal, the journal of tombstones, a scrub that finds the state file damaged, and a compaction with a deletion in the middle.
+fn compaction(life: &Life) {
+    let store = life.start_filled(SMALL, SizeClass::Small);
+    life.seal(&store, SMALL);
+    life.delete(&store, SMALL, 1).unwrap();
+    life.fails_once(Call::Write, ".tombstones", ErrorKind::StorageFull);
+    life.delete(&store, SMALL, 2).unwrap_err();
+    store.refresh_space();
+    spoil(&life.file(SMALL, "state"), |bytes| bytes[20] ^= 1);
+    let mut pass = store.scrub(SMALL, false).unwrap();
+    while !pass.step().unwrap().is_over {}
+    store.begin_compaction(SMALL).unwrap();
+    store.compact().unwrap();
+    life.delete(&store, SMALL, 3).unwrap();
+    assert!(finish_compaction(&store).unwrap() > 0);
+    stop(store);
+}
+
+/// A sync fails, and the volume is written anew, as from another replica; the old file is kept.
+fn repair(life: &Life) {
+    let store = life.start_filled(LARGE, SizeClass::Large);
+    life.remember(FAILED);
+    life.fails_once(Call::Sync, "8.vol", ErrorKind::Other);
+    block_on(store.append(LARGE, vec![one(EPOCH, 5)])).remove(0).unwrap_err();
+    assert_eq!(store.begin_fill(LARGE, LATER, SizeClass::Large, &[], 0).unwrap(), Begun::Anew);
+    for keys in [[1, 2], [3, 4]] {
+        let answers = block_on(store.fill(LARGE, keys.map(|key| one(LATER, key)).into()));
+        assert_eq!(answers, [Ok(()), Ok(())]);
+    }
+    store.finish_fill(LARGE, LATER, true).unwrap();
+    stop(store);
+}
+
+/// A volume whose making fails twice, and that is removed without a needle; a compaction that is given up.
+fn removal(life: &Life) {
+    let store = life.start_filled(LARGE, SizeClass::Large);
+    for file in ["inventory", "7.vol"] {
+        life.fails_once(Call::Publish, file, ErrorKind::Other);
+        store.create(SMALL, EPOCH, SizeClass::Small).unwrap_err();
+    }
+    stop(store);
+    let store = life.start();
+    assert!(store.remove_blank(SMALL).unwrap());
+    life.seal(&store, LARGE);
+    store.begin_compaction(LARGE).unwrap();
+    store.abort_compaction();
+    stop(store);
+}
+
+/// A start on torn tails, on records behind the last checkpoint, and on a state file with a flipped bit.
+fn recovery(life: &Life) {
+    let store = life.start_filled(SMALL, SizeClass::Small);
+    life.seal(&store, SMALL);
+    life.delete(&store, SMALL, 1).unwrap();
+    store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
+    life.put(&store, LARGE, EPOCH, &[1, 2]);
+    stop(store);
+    std::fs::remove_file(life.file(LARGE, "checkpoint")).unwrap();
+    for torn in [life.file(SMALL, "tombstones"), life.file(LARGE, "vol")] {
+        spoil(&torn, |bytes| bytes.extend(b"the first bytes of a batch"));
+    }
+    spoil(&life.file(SMALL, "state"), |bytes| bytes[20] ^= 1);
+    stop(life.start());
+}
+
+/// `hay fsck --repair` of a damaged checkpoint, beside an index that can't be opened, and of a lost state file.
+fn fsck(life: &Life) {
+    stop(life.start_filled(LARGE, SizeClass::Large));
+    spoil(&life.file(LARGE, "checkpoint"), |bytes| bytes[40] ^= 1);
+    let index = life.volumes().join("index.leveldb");
+    std::fs::create_dir(&index).unwrap();
+    std::fs::write(index.join("CURRENT"), "nothing that LevelDB wrote").unwrap();
+    life.fsck();
+    life.remember(FAILED);
+    life.remember(STATELESS);
+    std::fs::remove_file(life.file(LARGE, "state")).unwrap();
+    life.fsck();
+}
+
+/// The index goes from memory to the disk and back; there again, it is found damaged.
+fn indexes(life: &Life) {
+    let on_disk = || life.start_with(|config| config.needle_index = IndexMode::LevelDb);
+    stop(life.start_filled(LARGE, SizeClass::Large));
+    let store = on_disk();
+    life.put(&store, LARGE, EPOCH, &[5]);
+    stop(store);
+    stop(life.start());
+    // The second start makes a table of its log.
+    stop(on_disk());
+    stop(on_disk());
+    for table in files_like(&life.volumes().join("index.leveldb"), ".ldb") {
+        spoil(&table, |bytes| bytes[0] ^= 1);
+    }
+    stop(on_disk());
+}

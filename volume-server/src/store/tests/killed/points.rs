@@ -1,0 +1,121 @@
+//! A real process is killed with -9 at every crash point, each time that it comes there, and another one starts on what it has left.
+//!
+//! The register of crash points is the source itself: every line of the store that changes the disk is one (decision 0089). A line at
+//! which no process of [`life`](super::life) was killed fails the test.
+
+use std::collections::BTreeSet;
+use std::os::unix::process::ExitStatusExt;
+
+use super::dying::{Course, Point};
+use super::life::{self, LIVES};
+use super::*;
+
+/// Which of the lives a process has, by its name.
+const LIFE: &str = "HAY_LIFE";
+/// `POINT TIMES`: where it is killed.
+const KILLED_AT: &str = "HAY_KILLED_AT";
+/// A process that is not killed leaves there which points it has passed, and how often.
+const PASSED: &str = "passed";
+
+/// The calls of `hay_common::disk` that change something.
+const CHANGES: [&str; 12] = [
+    ".write_all_at(",
+    ".write_synced_at(",
+    ".sync_data(",
+    ".zero_ahead(",
+    ".set_len(",
+    ".rename(",
+    ".remove_file(",
+    ".sync_dir(",
+    ".create_dir_all(",
+    "OpenMode::CreateNew",
+    "atomic_publish(",
+    "publish_with(",
+];
+
+/// The lines below `dir`, as the compiler names it, that change the disk.
+fn register(dir: &Path) -> BTreeSet<Point> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut points = BTreeSet::new();
+    for name in RealDisk.read_dir(&root.join(dir)).unwrap() {
+        let path = dir.join(&name);
+        if name.file_stem().is_some_and(|stem| stem == "tests") {
+            continue;
+        }
+        if root.join(&path).is_dir() {
+            points.extend(register(&path));
+            continue;
+        }
+        let text = std::fs::read_to_string(root.join(&path)).unwrap();
+        let lines: Vec<&str> = text.lines().take_while(|line| *line != "mod tests {").collect();
+        for (number, two) in (2..).zip(lines.windows(2)) {
+            // What is done only where a test breaks a rule is not in the program.
+            let is_planted = two[0].contains("|_| is_broken(");
+            if !is_planted && CHANGES.iter().any(|call| two[1].contains(call)) {
+                points.insert(format!("{}:{number}", path.display()));
+            }
+        }
+    }
+    points
+}
+
+/// What is killed; where nobody says so, all lives are lived to their ends.
+#[test]
+fn one_process_that_passes_crash_points() {
+    let Some(dir) = std::env::var_os(WORKS_IN).map(PathBuf::from) else {
+        for (_, live) in LIVES {
+            let dir = tempfile::tempdir().unwrap();
+            life::lead(dir.path(), Course::ending_at(None), live);
+            life::goes_on(dir.path());
+        }
+        return;
+    };
+    let name = std::env::var(LIFE).unwrap();
+    let (_, live) = LIVES.into_iter().find(|(own, _)| *own == name).unwrap();
+    let course = Course::ending_at(std::env::var(KILLED_AT).ok().as_deref().map(point_and_times));
+    life::lead(&dir, course.clone(), live);
+    let lines = course.passed().into_iter().map(|(point, times)| format!("{point} {times}\n"));
+    std::fs::write(dir.join(PASSED), lines.collect::<String>()).unwrap();
+}
+
+fn point_and_times(line: &str) -> (Point, u32) {
+    let (point, times) = line.split_once(' ').unwrap();
+    (point.to_owned(), times.parse().unwrap())
+}
+
+/// Lets a process live, to its end or to `killed_at`. Gives its directory, and whether it was killed.
+fn run(life: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = process("points::one_process_that_passes_crash_points", dir.path());
+    let ended = command.env(LIFE, life).envs(killed_at.map(|at| (KILLED_AT, at))).output().unwrap();
+    let is_killed = ended.status.signal() == Some(rustix::process::Signal::KILL.as_raw());
+    assert!(is_killed || ended.status.success(), "{life}: {}", String::from_utf8_lossy(&ended.stderr));
+    (dir, is_killed)
+}
+
+#[test]
+fn a_process_that_is_killed_at_any_crash_point_loses_nothing_acknowledged() {
+    let (mut hit, mut kills) = (BTreeSet::new(), 0);
+    for (life, _) in LIVES {
+        let (whole, _) = run(life, None);
+        let passed = std::fs::read_to_string(whole.path().join(PASSED)).unwrap();
+        for (point, often) in passed.lines().map(point_and_times) {
+            for times in 0..often {
+                // What threads do beside the others they may do less often this time.
+                let (dir, true) = run(life, Some(&format!("{point} {times}"))) else { continue };
+                let went_on = std::panic::catch_unwind(|| life::goes_on(dir.path()));
+                assert!(went_on.is_ok(), "{life} was killed at {point}, which it had passed {times} times");
+                hit.insert(point.clone());
+                kills += 1;
+            }
+        }
+    }
+    let registered = register(Path::new("volume-server/src"));
+    let untested: Vec<_> = registered.difference(&hit).collect();
+    assert!(untested.is_empty(), "no process comes to {untested:#?}: see to that in killed/life.rs");
+    // The write of `atomic_publish` is in a closure, which does not know who has called that.
+    let is_unknown = |point: &&Point| !point.starts_with("common/src/disk/publish.rs:");
+    let unknown: Vec<_> = hit.difference(&registered).filter(is_unknown).collect();
+    assert!(unknown.is_empty(), "{unknown:#?} change the disk by a call that the register does not know");
+    println!("{kills} processes were killed at {} crash points", hit.len());
+}
