@@ -36,12 +36,8 @@ fn bench_store_stays_within_what_is_promised() {
         // Another needle of the same hash is read in vain, as seldom as one that is not there.
         ("/reads_per_get", 1.0, 1.001),
         ("/absent_read_share", 0.0, 0.001),
-        // While they grow, indexes never need much more than afterwards.
-        (
-            "/memory_bytes_per_needle/peak",
-            9.0,
-            of_a_batch + 1.3 * figure("/memory_bytes_per_needle/writable"),
-        ),
+        // At no moment on the way is it more; that is less than 1.3 times what it is afterwards.
+        ("/memory_bytes_per_needle/peak", 9.0, of_a_batch + 12.0),
     ] {
         let found = figure(path);
         assert!((least..=most).contains(&found), "{path}: {found} is not in {least} to {most}");

@@ -129,6 +129,24 @@ fn rot(server: &Server) -> String {
 }
 
 #[tokio::test]
+async fn volumes_that_can_not_be_trusted_are_read_only_and_say_why() {
+    let mut server = Server::start_with(Start::unstaged());
+    for n in 0..20 {
+        server.api().put(&format!("trusted/{n}"), format!("content {n}")).await.ok();
+    }
+    // Without a checkpoint the next start reads all of it.
+    server.kill();
+    let damaged = rot(&server);
+    server.restart();
+    eventually("the reason is shown", CHANGED_WITHIN, || {
+        let shown = run(&server, &["volume", "show", &damaged]).ok().text();
+        let is_reason = |line: &str| line.contains("read-only") && line.contains("below its synced length");
+        if shown.lines().any(is_reason) { Ok(()) } else { Err(shown) }
+    });
+    server.api().put("trusted/elsewhere", "other volumes take it").await.ok();
+}
+
+#[tokio::test]
 async fn volumes_are_verified_and_the_exit_code_says_what_was_found() {
     let mut server = Server::start_with(Start::unstaged());
     for n in 0..20 {

@@ -199,3 +199,26 @@ proptest! {
         }
     }
 }
+
+/// Lists are split all at once, and are emptiest just after that: those of a shard four times on the way.
+#[test]
+fn at_every_fill_level_a_needle_takes_less_than_is_promised() {
+    /// The allocator adds 8 bytes to each block of 360.
+    const GROWING_BYTES_MAX: f64 = 12.0 * 360.0 / 368.0;
+    let mut index = Index::new();
+    let mut most: [f64; 2] = [0.0; 2];
+    for n in 0..if cfg!(miri) { 0 } else { 1_200_000 } {
+        index.insert(name(n), offset(n), 40);
+        let each = |index: &Index| index.memory_bytes() as f64 / index.len() as f64;
+        if n >= 100_000 && n % 1_000 == 0 {
+            most[0] = most[0].max(each(&index));
+        }
+        if n >= 100_000 && n % 100_000 == 0 {
+            let mut sealed = index.clone();
+            pack(&mut sealed);
+            most[1] = most[1].max(each(&sealed));
+        }
+    }
+    println!("at most {most:.2?} bytes a needle, writable and sealed");
+    assert!(most[0] <= GROWING_BYTES_MAX && most[1] <= 7.0);
+}

@@ -119,7 +119,9 @@ async fn cluster_rotten_bits_are_found_after_a_kill_in_the_middle_and_mended_fro
     });
     let operations = Api::new(&format!("http://{}", cluster.process(ROTTEN).operations), None);
     let told = operations.send(Method::GET, "/metrics", &[], "").await.ok().text();
-    assert!(Metrics::parse(&told).sum("hay_volume_scrubs_total") > 0.0, "{told}");
+    for counter in ["scrubs", "scrubbed_bytes", "compactions", "compaction_bytes"] {
+        assert!(Metrics::parse(&told).sum(&format!("hay_volume_{counter}_total")) > 0.0, "{counter}: {told}");
+    }
     // Everything is there, be it on that server alone.
     cluster.process("volume-server-2").kill();
     for (path, pattern) in &stored {

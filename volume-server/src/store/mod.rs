@@ -393,8 +393,11 @@ impl Store {
     pub fn refresh_space(&self) {
         let unread = |volume: &mut Arc<Volume>| Arc::strong_count(volume) == 1;
         let closed: Vec<_> = self.replaced.lock().extract_if(.., unread).collect();
-        closed.iter().for_each(|volume| volume.forget_rows());
-        drop(closed);
+        if !closed.is_empty() {
+            closed.into_iter().for_each(|volume| volume.forget_rows());
+            // Their indexes have gone with them.
+            (self.shared.config.trim)();
+        }
         if let Err(error) = self.shared.space.refresh() {
             tracing::warn!(%error, dir = %self.shared.config.dir.display(), "free space is not known");
         }

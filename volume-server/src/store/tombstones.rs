@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use hay_common::disk::{DiskFile, OpenMode, is_full, read_exact_at};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_needle::{Entries, Outcome, Replay, Seeds, Slot, record_len};
+use hay_needle::{Entries, Index, Outcome, Replay, Seeds, Slot, record_len};
 
 use super::Store;
 use super::draft::Draft;
@@ -61,7 +61,10 @@ impl Journal {
             shared.meters.corrupt.increment(outcome.corrupt_count);
             tracing::error!(file = %path.display(), places = outcome.corrupt_count, "tombstones are damaged");
         }
-        if outcome.torn.is_some() {
+        if let Some(offset) = outcome.torn {
+            // Not set aside: no content stands there. A last write that has rotted looks the same, and then its needles are there again.
+            shared.meters.torn_tails.increment(1);
+            tracing::warn!(file = %path.display(), offset, "the last tombstones are not whole, and are cut off");
             file.set_len(outcome.end).at(path)?;
         }
         // What can't be read, or is a later program's, can't be written once more either. The volume is read-only then.
@@ -105,7 +108,10 @@ impl Journal {
 
 /// Takes the needles out of the index that the journal of these `seeds` names.
 pub(super) fn replay(file: &dyn DiskFile, seeds: Seeds, index: &mut dyn Entries) -> io::Result<Outcome> {
-    let mut replay = Replay::new(seeds.of_journal(), 0, file.len()?, 0);
+    replay_all(file, Replay::new(seeds.of_journal(), 0, file.len()?, 0), index)
+}
+
+fn replay_all(file: &dyn DiskFile, mut replay: Replay, index: &mut dyn Entries) -> io::Result<Outcome> {
     let mut window = Vec::new();
     while let Some(range) = replay.wants() {
         window.resize((range.end - range.start) as usize, 0);
@@ -182,6 +188,15 @@ impl Volume {
         Ok(places)
     }
 
+    /// Whether the medium has every tombstone of the journal as it was written. Blocks.
+    pub(super) fn is_journal_whole(&self) -> io::Result<bool> {
+        let Some(Written { end, .. }) = self.journal.lock().written() else { return Ok(true) };
+        let file = self.shared.disk.open_uncached(&self.paths.tombstones)?;
+        let outcome =
+            replay_all(file.as_ref(), Replay::new(self.seeds.of_journal(), 0, end, end), &mut Index::new())?;
+        Ok(outcome.corrupt_count == 0 && outcome.end == end)
+    }
+
     /// Once their tombstones are on disk.
     pub(super) fn forget(&self, places: &Places) {
         let _changing = self.changing();
@@ -229,6 +244,7 @@ impl Volume {
         match written {
             Ok(()) => {
                 self.forget(&places);
+                self.forget_damage(&places);
                 self.deleted(names, &places)
             }
             Err(error) if is_full(&error) => Err(AppendError::StorageFull.into()),

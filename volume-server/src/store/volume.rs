@@ -111,7 +111,7 @@ pub(crate) struct Volume {
     pub scrub: ArcSwap<Scrub>,
     /// What a reader has met is being looked at.
     pub looking: AtomicBool,
-    /// Something of it was not what was written when it was opened.
+    /// Something of it was not what was written when it was opened, or its journal when that was read through.
     pub damaged: AtomicBool,
     /// As in its superblock.
     pub made_ms: u64,

@@ -169,35 +169,40 @@ async fn write(core: Arc<VolumeServer>, first: u64) -> Seen {
     Seen { reads: Vec::new(), writes: 100 }
 }
 
-/// Four who read, and two who write, until `is_over`.
-async fn load(core: &Arc<VolumeServer>, needles: u64, written: &mut u64, is_over: impl Fn() -> bool) -> Seen {
-    let clock = SystemClock::shared();
-    let mut all = Seen::default();
-    loop {
-        let mut tasks = tokio::task::JoinSet::new();
-        for reader in 0..4 {
-            tasks.spawn(read(core.clone(), clock.clone(), needles, *written + reader * 1_000_003));
-        }
-        for _ in 0..2 {
-            tasks.spawn(write(core.clone(), *written));
-            *written += 100;
-        }
-        while let Some(seen) = tasks.join_next().await {
-            let seen = seen.unwrap();
-            all.reads.extend(seen.reads);
-            all.writes += seen.writes;
-        }
-        if is_over() {
-            return all;
+/// Four who read, and two who write, until `is_over`. What they saw of needles that the page cache had been told to forget, and of the
+/// same once more.
+async fn load(world: &World, needles: u64, written: &mut u64, is_over: impl Fn() -> bool) -> [Seen; 2] {
+    let (core, clock) = (world.core(0), SystemClock::shared());
+    let mut both = [Seen::default(), Seen::default()];
+    while !is_over() || both[0].reads.is_empty() {
+        let file =
+            std::fs::File::open(crate::store::tests::vol(world.servers[0].dir.path(), VOLUME)).unwrap();
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let first = *written;
+        for all in &mut both {
+            let mut tasks = tokio::task::JoinSet::new();
+            for reader in 0..4 {
+                tasks.spawn(read(core.clone(), clock.clone(), needles, first + reader * 1_000_003));
+            }
+            for _ in 0..2 {
+                tasks.spawn(write(core.clone(), *written));
+                *written += 100;
+            }
+            while let Some(seen) = tasks.join_next().await {
+                let seen = seen.unwrap();
+                all.reads.extend(seen.reads);
+                all.writes += seen.writes;
+            }
         }
     }
+    both
 }
 
 /// `HAY_SOAK=1`: of 2 GiB. Only then is it judged how long reads take: otherwise the machine has other things to do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_and_writers_go_on_while_a_full_volume_is_compacted() {
     const LEN: usize = 32 << 10;
-    let is_soaking = std::env::var_os("HAY_SOAK").is_some();
+    let is_soaking = is_soaking();
     let bytes: u64 = if is_soaking { 2 << 30 } else { 32 << 20 };
     let needles = bytes / LEN as u64;
     let world = World::new(1, SizeClass::Small).await;
@@ -222,19 +227,22 @@ async fn readers_and_writers_go_on_while_a_full_volume_is_compacted() {
     let mut written = 0;
     let clock = SystemClock::shared();
     let until = clock.monotonic() + Duration::from_secs(if is_soaking { 20 } else { 1 });
-    let alone = load(&core, needles, &mut written, || clock.monotonic() > until).await;
-    let alone = alone.told("without compaction");
+    let alone = load(&world, needles, &mut written, || clock.monotonic() > until).await;
     let (compacting, began) = (core.clone(), clock.monotonic());
     let compaction = tokio::spawn(async move { compacted(&compacting).await });
-    let beside = load(&core, needles, &mut written, || compaction.is_finished()).await;
-    let beside = beside.told("with compaction");
+    let beside = load(&world, needles, &mut written, || compaction.is_finished()).await;
     let status = compaction.await.unwrap();
-    println!("{bytes} bytes in {:?}: {}", clock.monotonic() - began, status.result);
+    let took = clock.monotonic() - began;
+    println!("{bytes} bytes in {took:?}: {}", status.result);
     assert_eq!(status.state, ChoreState::Done, "{status:?}");
     let info = core.store().infos().remove(0);
     assert_eq!((info.id, info.needles, info.garbage_bytes), (VOLUME, needles / 2, 0));
-    assert!(
-        !is_soaking || beside < alone * 2,
-        "99 % of reads within {beside:?}, {alone:?} without compaction"
-    );
+    // However fast the machine is, it can't have been sooner: all was read, at the rate that it has.
+    let throttled = Duration::from_secs_f64(bytes as f64 / hay_common::limits::CHORE_BYTES_PER_S as f64);
+    assert!(took >= throttled, "it did not keep to its rate");
+    for ((from, alone), beside) in ["the disk", "the page cache"].into_iter().zip(alone).zip(beside) {
+        let alone = alone.told(&format!("from {from}, without compaction"));
+        let beside = beside.told(&format!("from {from}, with compaction"));
+        assert!(!is_soaking || beside < alone * 2, "99 % of reads from {from} take twice as long");
+    }
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_client::{Peers, VolumeClient};
 use hay_common::clock::SystemClock;
+use hay_common::disk::RealDisk;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, NodeId, VolumeId};
 use hay_common::model::{Codec, LeasedVolume, SizeClass, VolumeState};
@@ -58,6 +59,10 @@ struct World {
     holders: usize,
 }
 
+fn is_soaking() -> bool {
+    std::env::var_os("HAY_SOAK").is_some()
+}
+
 fn address(n: usize) -> String {
     format!("server-{n}:1")
 }
@@ -94,7 +99,8 @@ async fn start_on(n: usize, store: StoreConfig, links: &Arc<Links>) -> Arc<Volum
     };
     let to_others = links.clone();
     let deps = Deps {
-        disk: Arc::new(UnsyncedDisk),
+        // Who soaks reads the times, and those of syncs belong to them.
+        disk: if is_soaking() { RealDisk::shared() } else { Arc::new(UnsyncedDisk) },
         clock: SystemClock::shared(),
         random: SeededRandom::shared(n as u64 + 100),
         lease_key: key().public(),

@@ -39,6 +39,8 @@ pub(super) struct Source {
     /// Sum over the places of needles that were left behind, less those that tombstones name. Only what was deleted may be left
     /// behind, whatever the index says: then it is 0.
     unexplained: u64,
+    /// Some of the journal's tombstones can't be read.
+    lacks_tombstones: bool,
 }
 
 impl Source {
@@ -54,6 +56,7 @@ impl Source {
             gaps: Vec::new(),
             unreadable: 0,
             unexplained: 0,
+            lacks_tombstones: false,
         }
     }
 
@@ -174,6 +177,11 @@ impl Source {
         self.damaged.retain(|(_, damaged)| *damaged != offset);
     }
 
+    /// Not all of the journal can be read.
+    pub fn lacks_tombstones(&mut self) {
+        self.lacks_tombstones = true;
+    }
+
     fn is_gap(&self, offset: u64) -> bool {
         self.gaps.iter().any(|gap| gap.contains(&offset))
     }
@@ -181,7 +189,7 @@ impl Source {
     /// Whether all that was left behind was deleted. Where tombstones may stand that can't be read only the index knows: it does, as
     /// the volume is not incomplete then.
     pub fn is_explained(&self) -> bool {
-        self.unexplained == 0 || !self.gaps.is_empty()
+        self.unexplained == 0 || !self.gaps.is_empty() || self.lacks_tombstones
     }
 
     /// What other replicas have to give, where there is something. A damaged needle that was deleted meanwhile is not missed.

@@ -23,6 +23,7 @@ use super::error::ReadError;
 use super::layout::{VolumePaths, read_file, whole_file};
 use super::recover::STATE_BYTES_MAX;
 use super::rules::{Rule, is_broken};
+use super::tombstones::Places;
 use super::volume::Volume;
 use look::{Look, Reader};
 
@@ -98,6 +99,7 @@ impl Pass {
         }
         if from == 0 {
             volume.check_state();
+            volume.check_journal();
         }
         if from < end {
             let look = self.reader.look(from, end)?;
@@ -135,8 +137,12 @@ impl Pass {
             0 => String::new(),
             places => format!("; {places} damaged places held nothing that is needed"),
         };
-        let damage = self.reader.volume.damage();
-        format!("{}{harmless}", damage.unwrap_or_else(|| "all needles are whole".to_owned()))
+        let volume = &self.reader.volume;
+        let beside = match volume.damaged.load(Ordering::Relaxed) {
+            true => "; something beside them is damaged, and goes when the volume is compacted",
+            false => "",
+        };
+        format!("{}{harmless}{beside}", volume.damage().unwrap_or_else(|| "all needles are whole".to_owned()))
     }
 }
 
@@ -219,6 +225,24 @@ impl Volume {
         }
         let written = atomic_publish(disk, path, &known);
         tracing::error!(volume = %self.id, ?written, "its state file was damaged, and is written anew");
+    }
+
+    /// Has it written anew where tombstones have rotted, as long as its index knows what they said: the next start would not.
+    fn check_journal(&self) {
+        let found = self.is_journal_whole();
+        // Of one that was written anew meanwhile the journal is gone.
+        if !matches!(found, Ok(true)) && !self.retired.load(Ordering::Acquire) {
+            self.damaged.store(true, Ordering::Relaxed);
+            self.shared.meters.corrupt.increment(1);
+            tracing::error!(volume = %self.id, error = ?found.err(), "the journal of its deletions is damaged");
+        }
+    }
+
+    /// What is deleted is missed by nobody.
+    pub(super) fn forget_damage(&self, places: &Places) {
+        self.change_scrub(|scrub| {
+            places.iter().for_each(|(_, _, slot)| _ = scrub.damaged.remove(&slot.offset))
+        });
     }
 
     /// A reader has met something that can't be read as it was written. The medium itself is asked, and what is damaged is

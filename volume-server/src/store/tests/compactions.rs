@@ -211,6 +211,34 @@ async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
 }
 
 #[tokio::test]
+async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
+    // The first of the journal, and the last, which a start would take for a torn write.
+    for from_the_end in [false, true] {
+        let (dir, store) = prepared().await;
+        let path = dir.path().join("00000007.tombstones");
+        let mut bytes = std::fs::read(&path).unwrap();
+        let at = if from_the_end { bytes.len() - 9 } else { 40 };
+        bytes[at] ^= 1;
+        std::fs::write(&path, bytes).unwrap();
+        assert!(!info(&store).damaged);
+        super::scrubs::scrub(&store, SMALL);
+        assert!(info(&store).damaged);
+        assert!(compact(&store, SMALL).unwrap() > 0);
+        assert!(!info(&store).damaged);
+        is_whole_from(&store, 20).await;
+    }
+}
+
+#[tokio::test]
+async fn a_volume_is_well_again_when_its_damaged_needle_is_deleted() {
+    let (_dir, store) = prepared().await;
+    spoil(&store, 22, 50);
+    assert_eq!(super::scrubs::scrub(&store, SMALL).damaged(), 1);
+    assert_eq!(delete(&store, 22..23), 1);
+    assert_eq!((store.damaged_needles(SMALL), info(&store).damaged), (0, false));
+}
+
+#[tokio::test]
 async fn a_damaged_needle_that_is_deleted_is_not_missed() {
     let (_dir, store) = prepared().await;
     spoil(&store, 20, 0);

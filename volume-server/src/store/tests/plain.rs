@@ -61,7 +61,7 @@ async fn ranges_are_exact_and_read_no_more_than_their_blocks() {
     let store = try_open(config(dir.path()), Arc::new(disk.clone())).unwrap();
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
     let block = BLOCK_BYTES as u32;
-    for (key, len) in [(1u128, 5000u32), (2, 9 * block + 77)] {
+    for (key, len) in [(3u128, 8u32 << 20), (1, 5000), (2, 9 * block + 77)] {
         put(&store, LARGE, key, len as usize).await.unwrap();
         let whole = data(key, len as usize);
         let borders = [0, 1, len / 2, block - 1, block, block + 1, 2 * block, len - 1, len];

@@ -8,7 +8,7 @@ use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
 
 /// A pass to its end.
-fn scrub(store: &Store, volume: VolumeId) -> Pass {
+pub(super) fn scrub(store: &Store, volume: VolumeId) -> Pass {
     let mut pass = store.scrub(volume, false).unwrap();
     while !pass.step().unwrap().is_over {}
     pass
