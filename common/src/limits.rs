@@ -202,7 +202,7 @@ pub const MERGE_UNJOINED_MAX: usize = 64 * 1_024;
 pub const MERGE_EVERY_FULL: Duration = Duration::from_secs(24 * 3600);
 /// Copies that are looked at in one step.
 pub const MERGE_LOOK_MAX: usize = 4_096;
-/// Copies of one content that are compared at once; further ones in the next pass.
+/// Copies of one content that are compared at once; further ones when these are joined.
 pub const MERGE_COPIES_MAX: usize = 16;
 /// Tenants that get another copy by one command.
 pub const MERGE_HOLDERS_MAX: u32 = 256;
@@ -221,6 +221,8 @@ pub const STRAY_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 pub const CHECK_COPIES_MAX: usize = 256;
 /// … so many at once.
 pub const CHECK_READS_MAX: usize = 8;
+/// After each page the reconciler rests as long as that took, but no longer than this: whoever has asked waits for it.
+pub const CHECK_REST_MAX: Duration = Duration::from_secs(1);
 
 // ---- volumes ----
 

@@ -8,7 +8,7 @@ use crate::api::ApiError;
 use crate::output::{Output, shown};
 use crate::run::Context;
 use crate::stop::{Exit, Stop};
-use crate::units::show_span;
+use crate::units::{show_span, show_time};
 
 /// Masters, volume servers and metadata at a glance.
 pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
@@ -77,7 +77,7 @@ fn print(out: Output, status: &Value) -> std::io::Result<()> {
         text(filer, "delete_queue"),
         text(filer, "path_index_mode")
     ))?;
-    let mut lines = staging(filer).into_iter().chain(garbage(filer));
+    let mut lines = [staging, garbage, merger, reconciler].into_iter().flat_map(|part| part(filer));
     lines.try_for_each(|line| out.line(format_args!("{line}")))
 }
 
@@ -124,6 +124,38 @@ fn garbage(filer: &Value) -> Vec<String> {
         ));
     }
     lines
+}
+
+/// How copies that several tenants have of one content are joined.
+fn merger(filer: &Value) -> Vec<String> {
+    let Some(merger) = filer.get("merger").filter(|merger| merger.is_object()) else { return Vec::new() };
+    let pass = match merger.get("ended_ms").and_then(Value::as_u64) {
+        _ if merger.get("running") == Some(&Value::Bool(true)) => {
+            format!("has looked at {} of {} copies", text(merger, "looked"), text(filer, "copies"))
+        }
+        Some(ended_ms) => format!("last came to its end at {}", show_time(ended_ms)),
+        None => "has not gone through the copies since this filer's start".to_owned(),
+    };
+    let (joined, bytes) = (text(merger, "joined"), size(merger, "joined_bytes"));
+    let mut lines = vec![format!("merger      {pass}; {joined} equal copies ({bytes}) gave way to others")];
+    if let Some(problem) = merger.get("problem").and_then(Value::as_str) {
+        lines.push(format!("            its last pass broke off: {}", shown(problem)));
+    }
+    lines
+}
+
+/// What was compared of volumes and records.
+fn reconciler(filer: &Value) -> Vec<String> {
+    let Some(told) = filer.get("reconciler").filter(|told| told.is_object()) else { return Vec::new() };
+    let Some(last_ms) = told.get("last_ms").and_then(Value::as_u64) else {
+        return vec!["reconciler  was not asked since this filer's start (`hay fsck --cluster`)".to_owned()];
+    };
+    let [needles, strays, removed, copies, lost] =
+        ["needles", "strays", "removed", "copies", "lost"].map(|name| text(told, name));
+    vec![format!(
+        "reconciler  until {}: of {needles} needles {strays} were nobody's and {removed} deleted; of {copies} copies {lost} were lost",
+        show_time(last_ms)
+    )]
 }
 
 fn members(kind: &str, members: &[Value]) -> comfy_table::Table {
@@ -246,6 +278,22 @@ mod tests {
         assert_eq!(lines[1], "            2 can't be deleted yet: b:1 does not answer");
         filer["garbage"]["problem"] = Value::Null;
         assert_eq!(garbage(&filer).len(), 1);
+    }
+
+    #[test]
+    fn how_far_merger_and_reconciler_are_is_said() {
+        let mut filer = json!({
+            "copies": 90,
+            "merger": { "running": true, "looked": 40, "joined": 2, "joined_bytes": 2048, "problem": "no masters" },
+            "reconciler": { "needles": 9, "strays": 3, "removed": 2, "copies": 6, "lost": 1, "last_ms": null },
+        });
+        let running =
+            "merger      has looked at 40 of 90 copies; 2 equal copies (2.0 KiB) gave way to others";
+        assert_eq!(merger(&filer), [running, "            its last pass broke off: no masters"]);
+        assert!(reconciler(&filer)[0].contains("was not asked"));
+        filer["reconciler"]["last_ms"] = json!(0);
+        let told = "of 9 needles 3 were nobody's and 2 deleted; of 6 copies 1 were lost";
+        assert!(reconciler(&filer)[0].ends_with(told));
     }
 
     #[test]

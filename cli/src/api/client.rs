@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::ContentHash;
-use hay_common::limits;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use http::Method;
@@ -20,7 +19,7 @@ use http_body_util::Full;
 use percent_encoding::percent_decode_str;
 use reqwest::{RequestBuilder, Response, Url};
 
-use super::answer::{EntryType, Listing, Stat};
+use super::answer::{EntryType, Stat};
 use super::bandwidth::{Bandwidth, Paced};
 use super::body::PieceBody;
 use super::error::ApiError;
@@ -480,19 +479,6 @@ impl Client {
             Ok(stat_of(path, response.headers()))
         })
         .await
-    }
-
-    /// One page of a listing.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
-    pub async fn list(
-        &self,
-        directory: &RemotePath,
-        recursive: bool,
-        after: Option<&str>,
-    ) -> Result<Listing, ApiError> {
-        self.json(Method::GET, &routes::list(directory, recursive, limits::LIST_PAGE_DEFAULT, after)).await
     }
 
     /// Bytes and objects of the tenant.

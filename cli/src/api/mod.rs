@@ -13,6 +13,7 @@ mod copies;
 mod encryption;
 mod error;
 mod fetch;
+mod listings;
 mod namespaces;
 mod people;
 mod permissions;

@@ -17,11 +17,18 @@ pub fn removal(path: &RemotePath, recursive: bool) -> String {
 }
 
 /// One page of a listing.
-pub fn list(directory: &RemotePath, recursive: bool, limit: usize, after: Option<&str>) -> String {
+pub fn list(
+    directory: &RemotePath,
+    prefix: &str,
+    recursive: bool,
+    limit: usize,
+    after: Option<&str>,
+) -> String {
     let inner = directory.encoded();
     let inner = inner.trim_end_matches('/');
     let after = after.map(|after| format!("&after={}", encode_query(after))).unwrap_or_default();
-    format!("/api/nfs/list/{inner}?recursive={recursive}&limit={limit}{after}")
+    let prefix = if prefix.is_empty() { String::new() } else { format!("&prefix={}", encode_query(prefix)) };
+    format!("/api/nfs/list/{inner}?recursive={recursive}&limit={limit}{prefix}{after}")
 }
 
 /// One page of a file's chunks.
@@ -232,7 +239,7 @@ mod tests {
     fn paths_and_cursors_are_escaped() {
         let dir = RemotePath::parse("/a b/").unwrap();
         assert_eq!(
-            list(&dir, true, 10, Some("x/y&z")),
+            list(&dir, "", true, 10, Some("x/y&z")),
             "/api/nfs/list/a%20b?recursive=true&limit=10&after=x%2Fy%26z"
         );
         assert_eq!(file(&dir), "/api/nfs/files/a%20b/");

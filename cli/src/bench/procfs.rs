@@ -1,4 +1,4 @@
-//! What the kernel says of CPU time: that of a process, and that which the host took away.
+//! What the kernel says of CPU time, that of a process and that which the host took away, and of what this process reads.
 
 /// A reading of the first line of `/proc/stat`, in ticks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,6 +43,21 @@ fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     Some(user + system)
+}
+
+/// Calls of this process that read a file, from the page cache too.
+pub fn read_calls() -> Option<u64> {
+    own_io("syscr:")
+}
+
+/// Bytes that were fetched from a disk for this process.
+pub fn disk_bytes() -> Option<u64> {
+    own_io("read_bytes:")
+}
+
+fn own_io(field: &str) -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/self/io").ok()?;
+    text.lines().find_map(|line| line.strip_prefix(field))?.trim().parse().ok()
 }
 
 #[cfg(test)]

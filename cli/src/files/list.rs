@@ -16,8 +16,10 @@ use crate::units::show_time;
 pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {
     let path = RemotePath::parse(&args.path)?;
     let directory = path.as_directory();
-    let mut page = match context.client.list(&directory, args.recursive, None).await {
-        Err(error) if error.code() == Some(ErrorCode::NotDirectory) && !path.is_directory() => {
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let may_be_file = !path.is_directory() && prefix.is_empty();
+    let mut page = match context.client.list_prefixed(&directory, prefix, args.recursive, None).await {
+        Err(error) if error.code() == Some(ErrorCode::NotDirectory) && may_be_file => {
             return list_file(&args, &path, &context).await;
         }
         other => other.map_err(|error| Stop::from(error).about(&path.shown()))?,
@@ -30,7 +32,9 @@ pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {
             writer.entry(&directory, entry)?;
         }
         match page.next.take() {
-            Some(after) => page = context.client.list(&directory, args.recursive, Some(&after)).await?,
+            Some(after) => {
+                page = context.client.list_prefixed(&directory, prefix, args.recursive, Some(&after)).await?
+            }
             None => break,
         }
     }

@@ -142,6 +142,7 @@ Examples:
   hay ls                 the root
   hay ls -l /photos      with size, time and content hash
   hay ls -r /photos      with all below it
+  hay ls /logs --prefix 2026-12
   hay ls --json / | jq '.entries[].path'")]
 pub struct LsArgs {
     /// The directory, or a file
@@ -153,6 +154,9 @@ pub struct LsArgs {
     /// With size, time and content hash
     #[arg(short, long)]
     pub long: bool,
+    /// Only names in the directory that begin so; the others are not looked at, however many there are
+    #[arg(long, value_name = "TEXT")]
+    pub prefix: Option<String>,
 }
 
 /// `hay stat`.

@@ -191,7 +191,13 @@ async fn reads_are_repeated_and_answers_checked() {
     );
     let resolve = Resolve { path: "a".into(), offset: 0, chunks: 1, suffix: None };
     assert_eq!(client.resolve(TOKEN, resolve.clone()).await.unwrap_err().code, ErrorCode::Internal);
-    let list = List { directory: String::new(), recursive: false, limit: 10, after: Some("b".into()) };
+    let list = List {
+        directory: String::new(),
+        prefix: String::new(),
+        recursive: false,
+        limit: 10,
+        after: Some("b".into()),
+    };
     assert!(client.list(TOKEN, list).await.unwrap().more);
 
     *filer.failure.lock() = Some(ErrorCode::NotLeader);

@@ -309,6 +309,8 @@ pub struct Resolved {
 pub struct List {
     /// Empty for the root, else with a slash at the end.
     pub directory: String,
+    /// Only what has a name there that begins so. It has no slash.
+    pub prefix: String,
     /// All below it.
     pub recursive: bool,
     /// Entries of the page.
@@ -445,8 +447,46 @@ pub struct FilerStatus {
     pub garbage: Garbage,
     /// Small contents that are in no volume yet.
     pub staging: Staging,
+    /// How copies of one content are joined.
+    pub merger: Merging,
+    /// What was compared of volumes and records.
+    pub reconciler: Reconciling,
     /// Tenants count on each other's contents, and can tell by it what others have.
     pub dedup_across_tenants: bool,
+}
+
+/// What a filer's merger has done since that filer's start.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Merging {
+    /// Whether a pass over all copies is under way.
+    pub running: bool,
+    /// Copies that it has looked at, or the last one.
+    pub looked: u64,
+    /// Copies that gave way to others.
+    pub joined: u64,
+    /// Their bytes.
+    pub joined_bytes: u64,
+    /// When the last pass came to its end, in ms since 1970.
+    pub ended_ms: Option<u64>,
+    /// Why the last one did not, for people; empty where it did.
+    pub problem: String,
+}
+
+/// What a filer has compared of volumes and records since its start. What was compared twice is counted twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Reconciling {
+    /// Needles that were looked for in the records.
+    pub needles: u64,
+    /// Those that nothing names, and nothing will.
+    pub strays: u64,
+    /// Those of them that were deleted.
+    pub removed: u64,
+    /// Copies that were looked for in the volumes.
+    pub copies: u64,
+    /// Those that no server has.
+    pub lost: u64,
+    /// When the last page was compared, in ms since 1970.
+    pub last_ms: Option<u64>,
 }
 
 /// Small contents that came with their commands, and wait to be packed into volumes.

@@ -15,8 +15,9 @@ use tonic::Request;
 use super::{members, only, tenants};
 use crate::filer::types::{
     AddReferences, Begun, Caller, ChunkRef, Coming, Condition, Content, ContentsChecked, Delete, Deleted,
-    Discard, FilerStatus, Garbage, Idempotency, List, MakeDirectory, ManifestRef, NewIds, Owned, Page, Put,
-    PutFile, Rename, Resolve, Resolved, StagedCopy, Staging, Unread, Usage, VolumeChecked, Whoami,
+    Discard, FilerStatus, Garbage, Idempotency, List, MakeDirectory, ManifestRef, Merging, NewIds, Owned,
+    Page, Put, PutFile, Reconciling, Rename, Resolve, Resolved, StagedCopy, Staging, Unread, Usage,
+    VolumeChecked, Whoami,
 };
 use crate::filer::{Original, Ticket};
 use crate::members::{MembersChange, MembersChanged};
@@ -338,6 +339,7 @@ pub(crate) async fn list(filer: &DynFiler, from: Caller, list: List) -> Result<P
     let request = v1::ListRequest {
         caller: caller(from),
         directory: list.directory.into(),
+        prefix: list.prefix.into(),
         recursive: list.recursive,
         limit: list.limit,
         after: list.after.unwrap_or_default().into(),
@@ -422,6 +424,16 @@ fn staging(report: v1::StagingReport) -> Staging {
     Staging { bytes_max, contents, bytes, problem }
 }
 
+fn merging(report: v1::MergerReport) -> Merging {
+    let v1::MergerReport { running, looked, joined, joined_bytes, ended_ms, problem } = report;
+    Merging { running, looked, joined, joined_bytes, ended_ms, problem }
+}
+
+fn reconciling(report: v1::ReconcilerReport) -> Reconciling {
+    let v1::ReconcilerReport { needles, strays, removed, copies, lost, last_ms } = report;
+    Reconciling { needles, strays, removed, copies, lost, last_ms }
+}
+
 pub(crate) async fn bootstrap(
     filer: &DynFiler,
     tenant: &str,
@@ -465,6 +477,8 @@ fn filer_status(status: v1::FilerStatusReply) -> Result<FilerStatus, ConvertErro
         not_ready: (!status.ready).then_some(status.not_ready_reason),
         garbage: garbage(status.garbage.unwrap_or_default()),
         staging: staging(status.staging.unwrap_or_default()),
+        merger: merging(status.merger.unwrap_or_default()),
+        reconciler: reconciling(status.reconciler.unwrap_or_default()),
         dedup_across_tenants: status.dedup_across_tenants,
         filers: status.filers.into_iter().map(members::member).collect(),
         filers_problem: (!status.filers_problem.is_empty()).then_some(status.filers_problem),

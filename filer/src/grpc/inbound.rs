@@ -228,6 +228,7 @@ pub(super) fn resolve_item(item: v1::ResolveItem) -> Result<ResolveItem, Failure
 pub(super) fn list(request: v1::ListRequest) -> Result<(Caller, ListQuery), Failure> {
     let query = ListQuery {
         directory: path(request.directory)?,
+        prefix: path(request.prefix)?,
         recursive: request.recursive,
         limit: request.limit as usize,
         after: path(request.after)?,

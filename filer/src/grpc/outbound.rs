@@ -1,6 +1,6 @@
 //! From the filer's own types to the wire's messages.
 
-use hay_client::filer::{ContentsChecked, Unread, VolumeChecked};
+use hay_client::filer::{ContentsChecked, Merging, Reconciling, Unread, VolumeChecked};
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
 use hay_common::model::EntryInfo;
@@ -184,6 +184,18 @@ pub(super) fn garbage(garbage: Garbage, collecting: &Collecting) -> v1::GarbageR
         hindered: collecting.hindered,
         problem: collecting.problem.clone(),
     }
+}
+
+/// How copies of one content are joined.
+pub(super) fn merger(merging: Merging) -> v1::MergerReport {
+    let Merging { running, looked, joined, joined_bytes, ended_ms, problem } = merging;
+    v1::MergerReport { running, looked, joined, joined_bytes, ended_ms, problem }
+}
+
+/// What was compared of volumes and records.
+pub(super) fn reconciler(reconciling: Reconciling) -> v1::ReconcilerReport {
+    let Reconciling { needles, strays, removed, copies, lost, last_ms } = reconciling;
+    v1::ReconcilerReport { needles, strays, removed, copies, lost, last_ms }
 }
 
 /// What is in no volume yet, and how that goes.

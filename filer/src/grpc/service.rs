@@ -366,6 +366,8 @@ impl Filer {
             not_ready_reason: ready.err().unwrap_or_default(),
             garbage: Some(outbound::garbage(sums.garbage, &self.core.collecting.lock())),
             staging: Some(outbound::staging(sums.staging, &self.core.stage)),
+            merger: Some(outbound::merger(self.core.merging.lock().clone())),
+            reconciler: Some(outbound::reconciler(*self.core.reconciling.lock())),
             dedup_across_tenants: self.core.dedup_across_tenants,
             filers_problem: self.core.group.problem().unwrap_or_default(),
             filers: members_out(group),

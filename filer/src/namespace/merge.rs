@@ -10,6 +10,7 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 use serde::{Deserialize, Serialize};
 
 use super::apply::Context;
+use super::collect::is_held;
 use super::command::Reply;
 use super::content::let_go;
 use super::rows::{Order, Rows, RowsError, Walk, first, keys_of, read};
@@ -45,6 +46,16 @@ pub struct Looked {
     pub found: Option<Duplicates>,
     /// Where to go on; `None` at the end.
     pub next: Option<Key>,
+    /// How many copies were looked at.
+    pub seen: usize,
+}
+
+impl Duplicates {
+    /// Where to look again when these are joined, if the content may have more copies than were taken.
+    pub fn again(&self) -> Option<Key> {
+        // The first was taken whether anybody points to it or not.
+        (self.copies.len() + 1 >= MERGE_COPIES_MAX).then(|| keys::copies(&self.chunk.hash).start)
+    }
 }
 
 /// Looks for a content with several copies among those from `from` on, or from the first: at some `max` copies.
@@ -54,21 +65,22 @@ pub struct Looked {
 pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Looked, RowsError> {
     let all = keys::all(Family::Copy);
     let mut group: Option<(ContentHash, Vec<Copy>)> = None;
-    let mut looked = Looked { found: None, next: None };
-    let mut seen = 0;
+    let mut looked = Looked { found: None, next: None, seen: 0 };
     rows.walk(&(from.unwrap_or(all.start)..all.end), Order::Forward, &mut |key, value| {
         let (hash, _) = keys::copy_in(key).ok_or_else(|| RowsError::cut_short(Family::Copy))?;
         if group.as_ref().is_none_or(|(of, _)| *of != hash) {
             looked.found = group.take().map(|group| held(rows, group)).transpose()?.flatten();
-            if looked.found.is_some() || seen >= max {
+            if looked.found.is_some() || looked.seen >= max {
                 looked.next = Some(keys::copies(&hash).start);
                 return Ok(Walk::Stop);
             }
         }
-        seen += 1;
+        looked.seen += 1;
         let (_, copies) = group.get_or_insert_with(|| (hash, Vec::new()));
         let row = CopyRow::decode(value)?;
-        if may_merge(&row) && copies.len() < MERGE_COPIES_MAX {
+        // Those that wait to be collected must not take the places. Most contents have one copy: of that nothing is asked.
+        let has_place = may_merge(&row) && copies.len() < MERGE_COPIES_MAX;
+        if has_place && (copies.is_empty() || is_held(rows, row.copy.id)?) {
             copies.push(row.copy);
         }
         Ok(Walk::On)
@@ -111,7 +123,7 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
     let read_copy = |context: &Context<'_, '_>, id: CopyId| context.read::<CopyRow>(&keys::copy(hash, id));
     let stays =
         read_copy(context, *winner)?.filter(|row| may_merge(row) && row.copy.state == CopyState::Live);
-    let is_held = first(context.batch, &keys::holders(*winner), Order::Forward)?.is_some();
+    let is_held = is_held(context.batch, *winner)?;
     // Of encrypted ones only those are the same that are sealed in the same way.
     let is_same = |row: &CopyRow| stays.is_some_and(|stays| stays.copy.codec.seal() == row.copy.codec.seal());
     if winner == loser

@@ -385,6 +385,8 @@ pub fn find_own(rows: &dyn Rows, caller: impl Into<Caller>, hashes: &[ContentHas
 pub struct ListQuery {
     /// Where: empty or with a slash at its end.
     pub directory: String,
+    /// Only what has a name there that begins so. It has no slash.
+    pub prefix: String,
     /// With all that is below, or only what is in it.
     pub recursive: bool,
     /// At most so many; 0: the default.
@@ -396,7 +398,7 @@ pub struct ListQuery {
 /// One page of entries, and whether there are more. What is in a directory that a link leads to is listed under the path of the link.
 ///
 /// # Errors
-/// `unauthenticated`, `invalid_path`, `not_found`, `not_directory`; those of [`links::follow`].
+/// `unauthenticated`, `invalid_path`, `invalid_argument`, `not_found`, `not_directory`; those of [`links::follow`].
 pub fn list(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
@@ -408,6 +410,10 @@ pub fn list(
     let (tenant, directory) = (visitor.who.tenant, EntryPath::directory(&query.directory)?);
     if query.after.len() > PATH_BYTES_MAX {
         return refuse(ErrorCode::InvalidArgument, format!("`after` has at most {PATH_BYTES_MAX} bytes"));
+    }
+    if query.prefix.len() > PATH_BYTES_MAX || query.prefix.contains(['/', '\0']) {
+        let text = "`prefix` is how a name begins: directories belong into the path that is listed";
+        return refuse(ErrorCode::InvalidArgument, text);
     }
     let tree = Tree::of(rows, tenant)?;
     if entry_at(&tree, tenant, directory.as_str())?.is_some() {
@@ -438,8 +444,11 @@ fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<En
         limit => limit.min(LIST_PAGE_MAX),
     };
     let front = keys::entry(tenant, query.directory.as_bytes());
-    let (front_len, mut range) = (front.len(), keys::under(front.clone()));
-    range.start = start_after(front, query);
+    let (front_len, mut range) = (front.len(), keys::under([&front, query.prefix.as_bytes()].concat()));
+    range.start = start_after(front, query).max(range.start);
+    if range.is_empty() {
+        return Ok((Vec::new(), false));
+    }
     let (mut entries, mut bytes, mut more) = (Vec::new(), 0, false);
     let mut shares: HashMap<ShareId, bool> = HashMap::new();
     rows.walk(&range, Order::Forward, &mut |key, value| {

@@ -84,6 +84,9 @@ async fn tick_once(core: &Core, behind_before: &mut bool) -> Result<(), Failure>
     let Reply::Ticked { behind_ms, log_ms } = core.propose(Op::Tick).await? else {
         return Err(super::core::unexpected());
     };
+    if behind_ms > 0 {
+        core.collecting.lock().hurried_at = Some(core.clock.monotonic());
+    }
     // Before this filer is ready: what is new may be what somebody counts on who finds it so.
     if let Err(failure) = core.agree().await
         && !not_leading(&failure)

@@ -11,7 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{
     COLLECT_AGAIN_MAX, COLLECT_BATCH_MAX, COLLECT_EVERY, COLLECT_EVERY_MIN, COLLECT_REST_FACTOR,
-    CONDEMNS_PER_ROUND, GC_GRACE, RPC_BATCH_ITEMS_MAX,
+    CONDEMNS_PER_ROUND, GC_GRACE, LOG_TIME_JUMP_MAX, LOG_TIME_TICK, RPC_BATCH_ITEMS_MAX,
 };
 use parking_lot::Mutex;
 
@@ -77,7 +77,23 @@ pub(crate) struct Collecting {
     pub hindered: u64,
     /// … and why, for people.
     pub problem: String,
+    /// When the log time last went faster than the clock, on the monotonic one.
+    pub hurried_at: Option<Duration>,
 }
+
+impl Collecting {
+    /// How much log time it takes now until `grace` has really passed. After a jump of the clock, or a standstill, the log time catches
+    /// up in long steps; whoever is reading what was removed reads no faster for that.
+    fn in_log_time(&self, grace: Duration, now: Duration) -> Duration {
+        match self.hurried_at {
+            Some(then) if now.saturating_sub(then) < grace => grace.saturating_mul(HURRY_FACTOR),
+            _ => grace,
+        }
+    }
+}
+
+/// So many times as fast as a clock the log time goes at most.
+const HURRY_FACTOR: u32 = LOG_TIME_JUMP_MAX.as_secs().div_ceil(LOG_TIME_TICK.as_secs()) as u32;
 
 /// What came of a round.
 #[derive(Debug, Default)]
@@ -166,7 +182,8 @@ async fn unpin(core: &Core) -> Result<(), Failure> {
 
 /// Condemns what is due; says whether there is more.
 async fn condemn(core: &Core, config: &CollectorConfig, round: &mut Round) -> Result<bool, Failure> {
-    let grace_ms = u64::try_from(config.gc_grace.as_millis()).unwrap_or(u64::MAX);
+    let grace = core.collecting.lock().in_log_time(config.gc_grace, core.clock.monotonic());
+    let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
     let is_due = move |rows: &dyn crate::namespace::rows::Rows| is_due(rows, grace_ms).map_err(Refusal::from);
     for _ in 0..CONDEMNS_PER_ROUND {
         let begun = core.clock.monotonic();
@@ -232,4 +249,25 @@ async fn delete(core: &Core, config: &CollectorConfig, round: &mut Round) -> Res
 /// Others come first: work takes a part of the time alone.
 async fn rest(core: &Core, begun: Duration) {
     tokio::time::sleep(core.clock.monotonic().saturating_sub(begun) * COLLECT_REST_FACTOR).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Something is removed just before a leader's clock jumps two hours ahead, and stays there.
+    #[test]
+    fn a_clock_that_jumps_shortens_no_grace() {
+        let jump = Duration::from_secs(2 * 3600);
+        let (mut collecting, mut now, mut log) = (Collecting::default(), Duration::ZERO, Duration::ZERO);
+        while log < collecting.in_log_time(GC_GRACE, now) {
+            now += LOG_TIME_TICK;
+            log = (now + jump).min(log + LOG_TIME_JUMP_MAX);
+            if log < now + jump {
+                collecting.hurried_at = Some(now);
+            }
+        }
+        assert!((GC_GRACE..2 * GC_GRACE).contains(&now), "condemned after {now:?}");
+        assert_eq!(collecting.in_log_time(GC_GRACE, now + GC_GRACE), GC_GRACE);
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
 use futures::future::join_all;
+use hay_client::filer::{Merging, Reconciling};
 use hay_common::audit::Action as Deed;
 use hay_common::clock::SharedClock;
 use hay_common::encryption::WrappedKey;
@@ -55,6 +56,10 @@ pub(crate) struct Core {
     pub to_drain: Notify,
     /// How the collector fares.
     pub collecting: Mutex<Collecting>,
+    /// … the merger …
+    pub merging: Mutex<Merging>,
+    /// … and the reconciler.
+    pub reconciling: Mutex<Reconciling>,
     /// A large directory may have a new name.
     pub to_carry: Notify,
     /// Renames of directories, one at a time of each tenant.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use hay_client::filer::Merging;
 use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_client::replicas::{ListPlace, ListedPage};
 use hay_client::volume::NeedleRange;
@@ -87,7 +88,15 @@ async fn run(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, every: Duration) 
         if !core.group.status().leading {
             continue;
         }
-        match pass(&core, replicas.as_ref(), &mut unjoined).await {
+        note(&core, |merging| (merging.running, merging.looked) = (true, 0));
+        let passed = pass(&core, replicas.as_ref(), &mut unjoined).await;
+        note(&core, |merging| {
+            merging.running = false;
+            merging.ended_ms = passed.is_ok().then(|| core.clock.wall_ms()).or(merging.ended_ms);
+            merging.problem =
+                passed.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
+        });
+        match passed {
             Ok(0) => {}
             Ok(merged) => {
                 tracing::info!(merged, "copies that several tenants had of one content were joined")
@@ -98,6 +107,16 @@ async fn run(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, every: Duration) 
             }
         }
     }
+}
+
+/// Changes what status and metrics say of it.
+fn note(core: &Core, change: impl FnOnce(&mut Merging)) {
+    let mut merging = core.merging.lock();
+    change(&mut merging);
+    metrics::gauge!("hay_filer_merger_running").set(u8::from(merging.running));
+    metrics::gauge!("hay_filer_merger_looked").set(merging.looked as f64);
+    metrics::counter!("hay_filer_copies_merged_total").absolute(merging.joined);
+    metrics::counter!("hay_filer_merged_bytes_total").absolute(merging.joined_bytes);
 }
 
 /// Looks at all copies once; says how many gave way to others. Those that were `unjoined` lately are left alone.
@@ -117,14 +136,19 @@ pub(super) async fn pass(
         let at = from.take();
         let look = move |rows: &dyn Rows| duplicates(rows, at.clone(), MERGE_LOOK_MAX).map_err(Refusal::from);
         let looked = core.reader.query(Effort::Large, look).await?;
+        let mut again = None;
         if let Some(found) = looked.found.filter(|found| unjoined.is_due(found, begun)) {
             let joined = join(core, replicas, &found).await?;
-            if joined == 0 {
-                unjoined.note(&found, begun);
+            match joined {
+                0 => unjoined.note(&found, begun),
+                _ => again = found.again(),
             }
             merged += joined;
         }
-        from = looked.next;
+        if again.is_none() {
+            note(core, |merging| merging.looked += looked.seen as u64);
+        }
+        from = again.or(looked.next);
         if from.is_none() {
             return Ok(merged);
         }
@@ -246,8 +270,10 @@ async fn give_way(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Res
         }
     }
     if tenants > 0 {
-        metrics::counter!("hay_filer_copies_merged_total").increment(1);
-        metrics::counter!("hay_filer_merged_bytes_total").increment(u64::from(loser.stored_bytes));
+        note(core, |merging| {
+            merging.joined += 1;
+            merging.joined_bytes += u64::from(loser.stored_bytes);
+        });
     }
     Ok(u64::from(tenants > 0))
 }

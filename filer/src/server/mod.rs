@@ -183,6 +183,8 @@ impl Filer {
             ticked: AtomicBool::new(false),
             to_drain: Notify::new(),
             collecting: Mutex::default(),
+            merging: Mutex::default(),
+            reconciling: Mutex::default(),
             to_carry: Notify::new(),
             renames: turns::Turns::default(),
             state_version: config.state_version,

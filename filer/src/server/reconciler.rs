@@ -7,16 +7,17 @@ use std::collections::HashMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
-use hay_client::filer::{ContentsChecked, Unread, VolumeChecked};
+use hay_client::filer::{ContentsChecked, Reconciling, Unread, VolumeChecked};
 use hay_client::master::VolumeInfo;
 use hay_client::replicas::{ListPlace, ListedNeedle};
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
-use hay_common::limits::{CHECK_COPIES_MAX, CHECK_READS_MAX, COLLECT_BATCH_MAX, STRAY_AGE};
+use hay_common::limits::{CHECK_COPIES_MAX, CHECK_READS_MAX, CHECK_REST_MAX, COLLECT_BATCH_MAX, STRAY_AGE};
 use hay_common::model::{Copy, Location, VolumeState};
 
 use super::collector::RemoveNeedles;
@@ -85,6 +86,7 @@ impl Filer {
         if remove {
             self.may_remove_strays().await?;
         }
+        let begun = self.core.clock.monotonic();
         let from = (!from.is_empty()).then(|| from.parse::<Place>()).transpose()?;
         let info = replicas.volume(volume).await?;
         if info.state != VolumeState::Sealed {
@@ -112,7 +114,29 @@ impl Filer {
                 tracing::info!(%volume, needles = checked.removed, "needles that no record names were deleted");
             }
         }
+        self.page_done(begun, |all| {
+            all.needles += checked.needles;
+            all.strays += checked.strays;
+            all.removed += checked.removed;
+        })
+        .await;
         Ok(checked)
+    }
+
+    /// Adds a page to what status and metrics say, and rests: others come first.
+    async fn page_done(&self, begun: Duration, add: impl FnOnce(&mut Reconciling)) {
+        let all = {
+            let mut all = self.core.reconciling.lock();
+            add(&mut all);
+            all.last_ms = Some(self.core.clock.wall_ms());
+            *all
+        };
+        metrics::counter!("hay_filer_reconciler_needles_total").absolute(all.needles);
+        metrics::counter!("hay_filer_reconciler_strays_total").absolute(all.strays);
+        metrics::counter!("hay_filer_reconciler_removed_total").absolute(all.removed);
+        metrics::counter!("hay_filer_reconciler_copies_total").absolute(all.copies);
+        metrics::counter!("hay_filer_reconciler_lost_total").absolute(all.lost);
+        tokio::time::sleep(self.core.clock.monotonic().saturating_sub(begun).min(CHECK_REST_MAX)).await;
     }
 
     /// After the metadata came back from a backup, nothing names what was stored since it was made. Until somebody says that it is not needed
@@ -138,6 +162,7 @@ impl Filer {
         &self,
         after: Option<ContentHash>,
     ) -> Result<ContentsChecked, Failure> {
+        let begun = self.core.clock.monotonic();
         // One that follows may know of little yet, and would call all well.
         self.core.group.read_barrier().await?;
         let replicas = self.core.reach.lock().replicas.clone().ok_or_else(unreachable_servers)?;
@@ -173,6 +198,11 @@ impl Filer {
         for copy in unread.iter().filter(|copy| copy.lost) {
             tracing::error!(hash = %copy.hash, volume = %copy.volume, problem = copy.problem, "a content that is needed can't be read anywhere");
         }
+        self.page_done(begun, |all| {
+            all.copies += count;
+            all.lost += unread.iter().filter(|copy| copy.lost).count() as u64;
+        })
+        .await;
         Ok(ContentsChecked { copies: count, unread, next })
     }
 
@@ -225,7 +255,8 @@ async fn strays(
         Ok((are_named(rows, volume, &names)?, log_time(rows)?))
     };
     let (named, log_ms) = core.reader.query(Effort::Large, look).await?;
-    let old_ms = log_ms.saturating_sub(STRAY_AGE.as_millis() as u64);
+    // Sessions end by the log time, and needles are dated by a clock. The log time stays ahead for days of a clock that was set right.
+    let old_ms = log_ms.min(core.clock.wall_ms()).saturating_sub(STRAY_AGE.as_millis() as u64);
     let mut strays = Vec::new();
     for (needle, _) in listed.into_iter().zip(named).filter(|(_, is_named)| !is_named) {
         if needle.stored_ms.is_some_and(|stored| stored < old_ms) {

@@ -1,5 +1,6 @@
 mod conversions;
 mod crashes;
+mod deleted;
 mod group;
 mod sights;
 

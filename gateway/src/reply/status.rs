@@ -1,6 +1,6 @@
 //! The cluster at a glance, as clients see it. What nobody knows just now is null.
 
-use hay_client::filer::{FilerStatus, Garbage, Staging};
+use hay_client::filer::{FilerStatus, Garbage, Merging, Reconciling, Staging};
 use hay_client::master::{ClusterStatus, NodeStatus};
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
 use schemars::JsonSchema;
@@ -146,6 +146,8 @@ pub(crate) struct FilerStatusJson {
     sessions: u64,
     garbage: GarbageJson,
     staging: StagingJson,
+    merger: MergerJson,
+    reconciler: ReconcilerJson,
     problem: Option<String>,
 }
 
@@ -168,6 +170,8 @@ impl From<&FilerStatus> for FilerStatusJson {
             sessions: filer.sessions,
             garbage: GarbageJson::from(&filer.garbage),
             staging: StagingJson::from(&filer.staging),
+            merger: MergerJson::from(&filer.merger),
+            reconciler: ReconcilerJson::from(filer.reconciler),
             problem: filer.filers_problem.clone(),
         }
     }
@@ -220,6 +224,46 @@ impl From<&Garbage> for GarbageJson {
             hindered: garbage.hindered,
             problem: said(&garbage.problem),
         }
+    }
+}
+
+/// Copies that several tenants have of one content are joined, in passes over all copies. Since the start of the filer that leads.
+#[derive(Serialize, JsonSchema)]
+struct MergerJson {
+    running: bool,
+    /// Copies that this pass has looked at, or the last one.
+    looked: u64,
+    joined: u64,
+    joined_bytes: u64,
+    /// When the last pass came to its end.
+    ended_ms: Option<u64>,
+    problem: Option<String>,
+}
+
+impl From<&Merging> for MergerJson {
+    fn from(merging: &Merging) -> Self {
+        let Merging { running, looked, joined, joined_bytes, ended_ms, ref problem } = *merging;
+        Self { running, looked, joined, joined_bytes, ended_ms, problem: said(problem) }
+    }
+}
+
+/// What `hay fsck --cluster` has had compared since the start of the filer that leads.
+#[derive(Serialize, JsonSchema)]
+struct ReconcilerJson {
+    needles: u64,
+    /// Those that no record names.
+    strays: u64,
+    removed: u64,
+    copies: u64,
+    /// Those that no server has.
+    lost: u64,
+    /// When the last page was compared.
+    last_ms: Option<u64>,
+}
+
+impl From<Reconciling> for ReconcilerJson {
+    fn from(Reconciling { needles, strays, removed, copies, lost, last_ms }: Reconciling) -> Self {
+        Self { needles, strays, removed, copies, lost, last_ms }
     }
 }
 

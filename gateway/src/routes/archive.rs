@@ -109,7 +109,8 @@ impl Folder {
 
     async fn list(&self, after: Option<String>, limit: usize) -> Result<Page, Failure> {
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        let ask = List { directory: self.directory.clone(), recursive: true, limit, after };
+        let ask =
+            List { directory: self.directory.clone(), prefix: String::new(), recursive: true, limit, after };
         self.app.deps.filer.list(self.asks()?, ask).await
     }
 

@@ -27,6 +27,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .about("What is in a directory, in the order of the paths' bytes.")
             .query([
                 Parameter::flag("recursive", "Everything below it."),
+                Parameter::text("prefix", "Only what has a name in the directory that begins so."),
                 LIMIT,
                 Parameter::text(
                     "after",
@@ -62,6 +63,7 @@ pub(super) async fn list(
     }
     let ask = List {
         directory: directory.as_str().to_owned(),
+        prefix: query.text("prefix").unwrap_or_default().to_owned(),
         recursive,
         limit: u32::try_from(limit).unwrap_or(u32::MAX),
         after,

@@ -122,6 +122,15 @@ async fn http_listing_of_more_than_a_page() {
     let expected: Vec<String> = (0..COUNT).map(|n| format!("listing-many/f{n:05}")).collect();
     assert_eq!(all.into_iter().map(|(p, _)| p).collect::<Vec<_>>(), expected);
 
+    let some = api.list_page("listing-many", "prefix=f0070&limit=7&after=f00701").await.ok().json();
+    let names: Vec<_> =
+        some["entries"].as_array().unwrap().iter().map(|entry| entry["name"].clone()).collect();
+    assert_eq!(names, (702..709).map(|n| format!("f{n:05}")).collect::<Vec<_>>());
+    assert_eq!(some["next"], "f00708");
+    let credentials = server.credentials();
+    let ls = ["--credentials", credentials.to_str().unwrap(), "ls", "/listing-many", "--prefix", "f0070"];
+    assert_eq!(crate::harness::hay(&ls, &[]).ok().text().lines().count(), 10);
+
     // Removed at one blow, in more than one command.
     let removed =
         api.send(reqwest::Method::DELETE, "/api/nfs/files/listing-many/?recursive=true", &[], "").await;
@@ -135,9 +144,16 @@ async fn http_listing_refuses_parameters_that_it_cannot_use() {
     let server = shared_server();
     let api = server.api();
     api.put("listing-bad/x", "x").await.ok();
-    for query in
-        ["limit=abc", "limit=-1", "limit=1.5", "limit=99999999999999999999", "recursive=perhaps", "after=%00"]
-    {
+    for query in [
+        "limit=abc",
+        "limit=-1",
+        "limit=1.5",
+        "limit=99999999999999999999",
+        "recursive=perhaps",
+        "after=%00",
+        "prefix=a/b",
+        "prefix=%00",
+    ] {
         let answer = api.list_page("listing-bad", query).await;
         assert_eq!(answer.status, 400, "{query}: {}", answer.text());
         assert_eq!(answer.error_code(), "invalid_argument", "{query}");

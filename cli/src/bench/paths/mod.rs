@@ -1,6 +1,7 @@
 //! The course of `hay bench paths`: the metadata of a filer, in this process and on files of its own.
 
 mod commits;
+mod gets;
 mod load;
 mod reads;
 pub(super) mod report;
@@ -181,6 +182,8 @@ impl PathsBench<'_> {
         let (cold, _) = self.step("cold lookups", out, || self.cold_lookups(&reader, count))?;
         let (renamed, _) =
             self.step("rename", out, || self.rename(&mut machine, session, count + RENAMED_DIRECTORY))?;
+        drop(machine);
+        let (get, _) = self.step("whole GETs", out, || self.gets(reader, count))?;
         let (hot, warm) = lookups;
         Ok(EngineReport {
             paths: count,
@@ -190,6 +193,7 @@ impl PathsBench<'_> {
             memory_bytes,
             disk_bytes_per_path: disk_bytes as f64 / (count + RENAMED_DIRECTORY) as f64,
             lookups: Lookups { hot, warm, cold },
+            get,
             listing,
             renamed,
         })

@@ -11,12 +11,13 @@ use hay_filer::store::{Effort, Reader};
 use super::report::{Latency, Listing};
 use super::{LARGE_DIRECTORY, PathsBench, TOKEN, path_of};
 use crate::bench::load::latencies;
+use crate::bench::procfs;
 use crate::stop::Stop;
 
 /// Lookups of each kind: what they read is many times as much as the engine's cache holds.
 const LOOKUPS: u64 = 100_000;
 /// Of those that meet a cold disk each takes its time.
-const COLD_LOOKUPS: u64 = 2_000;
+pub(super) const COLD_LOOKUPS: u64 = 2_000;
 const HOT_PATHS: u64 = 200;
 const FIRST_PAGES: u64 = 100;
 
@@ -79,8 +80,12 @@ impl PathsBench<'_> {
 
     /// Lists a page, and says after what the next one begins.
     fn list(&self, reader: &Reader, after: String) -> Result<String, Failure> {
-        let wanted =
-            ListQuery { directory: "large/".to_owned(), recursive: false, limit: LIST_PAGE_DEFAULT, after };
+        let wanted = ListQuery {
+            directory: "large/".to_owned(),
+            limit: LIST_PAGE_DEFAULT,
+            after,
+            ..ListQuery::default()
+        };
         let page = reader.query(Effort::Large, move |rows| query::list(rows, &TOKEN, &wanted));
         let (entries, _) = self.runtime.block_on(page)?;
         let last = entries.last().map(|entry| entry.path.trim_start_matches("large/"));
@@ -89,20 +94,14 @@ impl PathsBench<'_> {
 
     fn timed(&self, count: u64, mut work: impl FnMut() -> Result<(), Failure>) -> Result<Latency, Stop> {
         let mut times = latencies()?;
-        let reads = reads_of_this_process();
+        let reads = procfs::read_calls();
         for _ in 0..count {
             let started = self.clock.monotonic();
             work().map_err(|failure| Stop::local(failure.to_string()))?;
             let took: Duration = self.clock.monotonic() - started;
             times.saturating_record(took.as_nanos() as u64);
         }
-        let reads = reads_of_this_process().zip(reads).map(|(after, before)| after.saturating_sub(before));
+        let reads = procfs::read_calls().zip(reads).map(|(after, before)| after.saturating_sub(before));
         Ok(Latency::of(&times, reads))
     }
-}
-
-/// Calls of this process that read a file.
-fn reads_of_this_process() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/self/io").ok()?;
-    text.lines().find_map(|line| line.strip_prefix("syscr:"))?.trim().parse().ok()
 }

@@ -47,6 +47,28 @@ pub struct Lookups {
     pub cold: Latency,
 }
 
+/// What a GET of a small file reads, for each of many, after a start.
+#[derive(Debug, Clone, Serialize)]
+pub struct Get {
+    /// Calls that read a file of the metadata: for path and copy.
+    pub metadata_reads: Option<f64>,
+    /// Reads of the volume.
+    pub needle_reads: f64,
+    /// Bytes that came from the disk for both, with what the kernel has read ahead.
+    pub disk_bytes: Option<f64>,
+    /// How long both took, in µs.
+    pub mean_us: f64,
+}
+
+/// Whole GETs: path, copy and needle.
+#[derive(Debug, Clone, Serialize)]
+pub struct Gets {
+    /// With nothing in the page cache.
+    pub cold: Get,
+    /// With all that they read in it.
+    pub warm: Get,
+}
+
 /// Listing of one large directory.
 #[derive(Debug, Clone, Serialize)]
 pub struct Listing {
@@ -103,8 +125,10 @@ pub struct EngineReport {
     pub memory_bytes: u64,
     /// Bytes on disk for each.
     pub disk_bytes_per_path: f64,
-    /// Lookups: path and copy of a GET. The needle itself is one more read (`hay bench store`).
+    /// Lookups: path and copy of a GET.
     pub lookups: Lookups,
+    /// The same with the needle.
+    pub get: Gets,
     /// Listings.
     pub listing: Listing,
     /// A rename.
@@ -142,6 +166,15 @@ impl EngineReport {
         line("lookup, cold", &self.lookups.cold)?;
         line("first page", &self.listing.first_page)?;
         line("any page", &self.listing.all_pages)?;
+        for (name, get) in [("cold", &self.get.cold), ("warm", &self.get.warm)] {
+            out.line(format_args!(
+                "  a whole GET, {name}: {:.0} µs, {} reads of the metadata and {:.2} of the volume, {} from the disk",
+                get.mean_us,
+                get.metadata_reads.map_or_else(|| "-".to_owned(), |reads| format!("{reads:.2}")),
+                get.needle_reads,
+                get.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| show_bytes(bytes as u64)),
+            ))?;
+        }
         let (entries, seconds) = (self.listing.entries, self.listing.all_pages.total_s);
         out.line(format_args!("  all {entries} entries of a directory listed in {seconds:.2} s"))?;
         let Renamed { entries, visible_s, whole_s } = &self.renamed;

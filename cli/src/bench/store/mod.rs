@@ -4,7 +4,7 @@ mod fill;
 pub(super) mod ground;
 mod lookups;
 mod needles;
-mod reads;
+pub(super) mod reads;
 mod report;
 mod speeds;
 

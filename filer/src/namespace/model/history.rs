@@ -810,21 +810,36 @@ impl<'e> History<'e> {
 
     fn check_listings(&mut self) {
         let all = self.reference.listing();
-        assert_eq!(self.pages("", true), all);
+        assert_eq!(self.pages("", "", true), all);
         let directories: Vec<String> =
             self.reference.directories.iter().cloned().chain([String::new()]).collect();
         let directory = directories[self.rng.random_range(0..directories.len())].clone();
         let below = |path: &str| path.strip_prefix(&directory).filter(|p| !p.is_empty()).map(str::to_owned);
         let is_direct = |path: &str| below(path).is_some_and(|p| !p.trim_end_matches('/').contains('/'));
         let direct: Vec<_> = all.iter().filter(|(p, _)| is_direct(p)).cloned().collect();
-        assert_eq!(self.pages(&directory, false), direct, "list of {directory:?}");
+        assert_eq!(self.pages(&directory, "", false), direct, "list of {directory:?}");
         let deep: Vec<_> = all.iter().filter(|(p, _)| below(p).is_some()).cloned().collect();
-        assert_eq!(self.pages(&directory, true), deep, "recursive list of {directory:?}");
+        assert_eq!(self.pages(&directory, "", true), deep, "recursive list of {directory:?}");
+        // Any front of a name that is there, or of none.
+        let names: Vec<String> =
+            direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
+        let name = names[self.rng.random_range(0..names.len())].trim_end_matches('/');
+        let prefix: String = name.chars().take(self.rng.random_range(1..4)).collect();
+        for (recursive, mut wanted) in [(false, direct), (true, deep)] {
+            wanted.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
+            assert_eq!(self.pages(&directory, &prefix, recursive), wanted, "{prefix:?} in {directory:?}");
+        }
     }
 
-    fn pages(&mut self, directory: &str, recursive: bool) -> Vec<(String, u64)> {
+    fn pages(&mut self, directory: &str, prefix: &str, recursive: bool) -> Vec<(String, u64)> {
         let limit = self.rng.random_range(1..9);
-        let mut query = ListQuery { directory: directory.to_owned(), recursive, limit, after: String::new() };
+        let mut query = ListQuery {
+            directory: directory.into(),
+            prefix: prefix.into(),
+            recursive,
+            limit,
+            after: String::new(),
+        };
         let mut all = Vec::new();
         loop {
             let (page, more) = view(self.engine, |rows| query::list(rows, &TOKEN, &query).unwrap());

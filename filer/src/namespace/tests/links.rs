@@ -90,7 +90,13 @@ fn pages_of_a_linked_directory_go_on_where_they_ended() {
     for recursive in [false, true] {
         let (mut seen, mut after) = (Vec::new(), String::new());
         loop {
-            let query = ListQuery { directory: "own/dir/".into(), recursive, limit: 1, after };
+            let query = ListQuery {
+                directory: "own/dir/".into(),
+                recursive,
+                limit: 1,
+                after,
+                ..ListQuery::default()
+            };
             let (entries, more) = query::list(&rows, &token(2), &query).unwrap();
             assert_eq!(entries.len(), 1);
             after = entries[0].path["own/dir/".len()..].to_owned();

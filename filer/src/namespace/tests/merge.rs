@@ -1,7 +1,11 @@
 //! Several tenants with a copy each, of which one stays.
 
+use std::collections::BTreeSet;
+
 use hay_common::ids::TenantId;
+use hay_common::limits::MERGE_COPIES_MAX;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
@@ -184,46 +188,110 @@ fn who_may_count_on_others_brings_no_copy_of_his_own() {
     assert_eq!(across(&mut world, 2, "b", without_copy(9)), Err(ErrorCode::CopyGone));
 }
 
-/// Uploads and deletes of the same contents by three tenants, the merger and the collector, in any order.
 #[test]
-fn a_content_that_somebody_has_is_never_without_its_needle() {
-    for seed in 0..300 {
-        let (mut world, mut random) = (world(), StdRng::seed_from_u64(seed));
-        let (mut next, mut deleted) = (1_000, Vec::new());
-        for _ in 0..120 {
-            let (n, content) = (random.random_range(0..3u8), random.random_range(0..2u64));
-            let path = format!("f{content}");
-            match random.random_range(0..8) {
-                0..3 => {
-                    next += 1;
-                    let content =
-                        if random.random() { with_copy(content, next) } else { without_copy(content) };
-                    let _ = world.as_other(n, Action::PutFile(put(&path, content)));
-                }
-                3..5 => drop(world.as_other(n, delete(&path, false))),
-                5..7 => {
-                    // The merger compared them a while ago: whatever has come since, the command decides.
-                    let ids: Vec<u128> = (1_001..=next).collect();
-                    if let Some(first) = ids.first() {
-                        let mut pick = || random.random_range(*first..=next);
-                        let (winner, loser) = (pick(), pick());
-                        world.merge(content, winner, loser, 1);
-                    }
-                }
-                _ => {
-                    world.op(Op::Condemn { grace_ms: 0, max: 2 });
-                    if let Some((copies, _)) = condemned(&world.rows, &Cursor::start(), 9).unwrap() {
-                        deleted.extend(copies.iter().map(|copy| copy.copy));
-                        if random.random() {
-                            world.op(Op::Forget { copies });
-                        }
-                    }
+fn copies_that_wait_to_be_collected_keep_none_from_being_joined() {
+    let mut world = world();
+    for id in 100..100 + 2 * MERGE_COPIES_MAX as u128 {
+        world.as_other(2, Action::PutFile(put("a", with_copy(7, id)))).unwrap();
+        world.as_other(2, delete("a", false)).unwrap();
+    }
+    for n in 0..2 {
+        world.as_other(n, Action::PutFile(put("a", with_copy(7, 900 + u128::from(n))))).unwrap();
+    }
+    assert_eq!(world.duplicates(), [Duplicates { chunk: chunk(7), copies: vec![copy(900), copy(901)] }]);
+}
+
+/// Uploads and deletes of the same contents by three tenants, the merger and the collector, each step of them at any moment.
+struct Race {
+    world: World,
+    random: StdRng,
+    /// Needles in the volumes.
+    needles: BTreeSet<CopyId>,
+    /// What the merger has compared, and not proposed yet: whatever has come since, the command decides.
+    compared: Vec<Merge>,
+    copies: u128,
+    merged: u64,
+}
+
+impl Race {
+    fn step(&mut self) {
+        let (n, content) = (self.random.random_range(0..3u8), self.random.random_range(0..2u64));
+        let path = format!("f{content}");
+        match self.random.random_range(0..10) {
+            0..3 => {
+                self.copies += 1;
+                self.needles.insert(copy(self.copies).id);
+                self.world.as_other(n, Action::PutFile(put(&path, with_copy(content, self.copies)))).unwrap();
+            }
+            // Refused where the tenant has no live copy.
+            3 => drop(self.world.as_other(n, Action::PutFile(put(&path, without_copy(content))))),
+            4..6 => drop(self.world.as_other(n, delete(&path, false))),
+            6 => {
+                for Duplicates { chunk, mut copies } in self.world.duplicates() {
+                    copies.shuffle(&mut self.random);
+                    self.compared.push(Merge {
+                        hash: chunk.hash,
+                        winner: copies[0].id,
+                        loser: copies[1].id,
+                        max: 1,
+                    });
                 }
             }
-            audit(&world.rows);
-            for (_, own) in rows_of::<OwnRow>(&dump(&world.rows), crate::schema::keys::Family::Own) {
-                assert!(!deleted.contains(&own.copy), "seed {seed}: a needle is gone that somebody needs");
+            7 if !self.compared.is_empty() => {
+                let merge = self.compared.swap_remove(self.random.random_range(0..self.compared.len()));
+                let Reply::Swept { done, .. } = self.world.op(Op::Merge(merge)) else { panic!("{merge:?}") };
+                self.merged += done;
+            }
+            _ => {
+                let forgets = self.random.random();
+                self.collect(forgets);
             }
         }
     }
+
+    /// Condemns, deletes needles, and forgets their copies or is cut off before. Whether there was anything to do.
+    fn collect(&mut self, forgets: bool) -> bool {
+        let condemning = self.world.op(Op::Condemn { grace_ms: 0, max: 2 });
+        let Some((copies, _)) = condemned(&self.world.rows, &Cursor::start(), 9).unwrap() else {
+            return matches!(condemning, Reply::Swept { more: true, .. });
+        };
+        self.needles.retain(|needle| copies.iter().all(|gone| gone.copy != *needle));
+        if forgets {
+            self.world.op(Op::Forget { copies });
+        }
+        true
+    }
+}
+
+#[test]
+fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_is_left() {
+    const SEEDS: u64 = 3_000;
+    let mut merged = 0;
+    for seed in 0..SEEDS {
+        let (random, needles) = (StdRng::seed_from_u64(seed), BTreeSet::new());
+        let mut race =
+            Race { world: world(), random, needles, compared: Vec::new(), copies: 1_000, merged: 0 };
+        for _ in 0..60 {
+            race.step();
+            audit(&race.world.rows);
+            for (_, own) in rows_of::<OwnRow>(&dump(&race.world.rows), crate::schema::keys::Family::Own) {
+                assert!(
+                    race.needles.contains(&own.copy),
+                    "seed {seed}: a needle is gone that somebody needs"
+                );
+            }
+        }
+        for (n, path) in (0..3).flat_map(|n| [(n, "f0"), (n, "f1")]) {
+            let _ = race.world.as_other(n, delete(path, false));
+        }
+        while race.collect(true) {}
+        assert_eq!(
+            (race.needles.len(), race.world.counters().copies),
+            (0, 0),
+            "seed {seed}: something leaks"
+        );
+        merged += race.merged;
+    }
+    println!("{merged} merges took effect in {SEEDS} histories");
+    assert!(merged > SEEDS);
 }

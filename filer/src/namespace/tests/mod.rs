@@ -119,7 +119,13 @@ impl World {
     }
 
     fn list(&self, directory: &str, recursive: bool, limit: usize, after: &str) -> (Vec<String>, bool) {
-        let query = ListQuery { directory: directory.into(), recursive, limit, after: after.into() };
+        let query = ListQuery {
+            directory: directory.into(),
+            recursive,
+            limit,
+            after: after.into(),
+            ..ListQuery::default()
+        };
         let (entries, more) = query::list(&self.rows, &TOKEN, &query).unwrap();
         (entries.into_iter().map(|e| e.path).collect(), more)
     }

@@ -87,8 +87,7 @@ impl World {
     }
 
     fn b_lists(&self, directory: &str) -> Result<usize, ErrorCode> {
-        let query =
-            ListQuery { directory: directory.into(), recursive: true, limit: 0, after: String::new() };
+        let query = ListQuery { directory: directory.into(), recursive: true, ..ListQuery::default() };
         let caller = Caller { token: token(B), tree: Some(id(1)) };
         code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }

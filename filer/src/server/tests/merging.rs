@@ -18,7 +18,9 @@ use super::super::unjoined::Unjoined;
 use super::*;
 use crate::TokenHash;
 
-const TENANTS: [TokenHash; 2] = [TokenHash([0x41; 32]), TokenHash([0x42; 32])];
+fn token(tenant: usize) -> TokenHash {
+    TokenHash([0x41 + tenant as u8; 32])
+}
 
 /// By address and cookie.
 type Needles = BTreeMap<(String, u32), Bytes>;
@@ -36,7 +38,7 @@ fn addresses(volume: VolumeId) -> Vec<String> {
 }
 
 fn caller(tenant: usize) -> Option<v1::Caller> {
-    Some(v1::Caller { token_hash: Bytes::copy_from_slice(&TENANTS[tenant].0), ..Default::default() })
+    Some(v1::Caller { token_hash: Bytes::copy_from_slice(&token(tenant).0), ..Default::default() })
 }
 
 impl ReadReplicas for Servers {
@@ -128,7 +130,7 @@ impl Stage {
             chunk: Some(chunk.into()),
             new_copy: Some(copy.into()),
         });
-        self.filer.bootstrap(&format!("t{tenant}"), TENANTS[tenant]).await.unwrap();
+        self.filer.bootstrap(&format!("t{tenant}"), token(tenant)).await.unwrap();
         let caller = caller(tenant);
         let op = v1::command::Op::PutFile(put("f", with));
         let outcomes =
@@ -166,6 +168,20 @@ async fn one_copy_is_kept_for_all_tenants_that_have_the_content() {
     assert_eq!(stage.merged().await, (1, 1));
     assert_eq!(stage.reads(0).await, stage.reads(1).await);
     assert_eq!(stage.merged().await, (0, 1), "nothing is left to join");
+    stage.filer.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_copies_than_are_compared_at_once_are_joined_in_one_pass() {
+    let stage = Stage::new(3, 4).await;
+    let tenants = 3 * hay_common::limits::MERGE_COPIES_MAX;
+    for tenant in 2..tenants {
+        stage.put(tenant, 3, Codec::PLAIN, content()).await;
+    }
+    let others = tenants as u64 - 1;
+    assert_eq!(stage.merged().await, (others, others));
+    let told = status(&stage.filer).await.merger.unwrap();
+    assert_eq!((told.joined, told.looked), (others, tenants as u64));
     stage.filer.shutdown().await.unwrap();
 }
 

@@ -167,6 +167,23 @@ async fn only_old_needles_that_no_record_names_are_strays() {
     filer.shutdown().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_needle_is_not_old_because_a_clock_once_was_days_ahead() {
+    let dir = tempfile::tempdir().unwrap();
+    let ahead = hay_common::clock::ManualClock::at(
+        SystemClock::shared().wall_ms() + 2 * STRAY_AGE.as_millis() as u64,
+    );
+    start_by(ahead, config(dir.path())).await.shutdown().await.unwrap();
+    let (filer, _server) = stage(dir.path()).await;
+    assert!(
+        status(&filer).await.log_time_ms > SystemClock::shared().wall_ms() + STRAY_AGE.as_millis() as u64
+    );
+    assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
+    let told = status(&filer).await.reconciler.unwrap();
+    assert_eq!((told.needles, told.strays, told.removed), (6, 2, 0));
+    filer.shutdown().await.unwrap();
+}
+
 /// What a backup in the volumes consists of no record of a tenant names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_in_the_volumes_is_no_stray_while_it_is_kept() {

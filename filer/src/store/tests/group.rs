@@ -139,10 +139,10 @@ impl Engine for Trio {
     }
 }
 
-fn lives_a_random_history(seed: u64) -> usize {
+fn lives_a_random_history(seed: u64, steps: usize) -> usize {
     let mut trio = Trio::new(seed);
     let mut history = History::new(&mut trio, seed);
-    history.run(1_250);
+    history.run(steps);
     history.finish();
     // All three come to the same.
     let wanted = dump(&trio);
@@ -163,14 +163,15 @@ fn lives_a_random_history(seed: u64) -> usize {
 
 #[test]
 fn random_histories_agree_with_the_reference_on_a_group_of_three() {
-    let live = |seeds: std::ops::Range<u64>| -> usize {
-        let run = |seed| std::panic::catch_unwind(|| lives_a_random_history(seed));
+    let live = |seeds: std::ops::Range<u64>, steps| -> usize {
+        let run = |seed| std::panic::catch_unwind(|| lives_a_random_history(seed, steps));
         seeds.map(|seed| run(seed).unwrap_or_else(|_| panic!("seed {seed}"))).sum()
     };
-    let halves = std::thread::scope(|threads| {
-        let halves = [2000..2002, 2002..2004].map(|seeds| threads.spawn(|| live(seeds)));
-        halves.map(|half| half.join().expect("both halves"))
+    let parts = std::thread::scope(|threads| {
+        // Those of every engine; and long ones, in which members come back by snapshots and leaders end.
+        let parts = [(1000..1016, 120), (1016..1032, 120), (2000..2002, 1_250)];
+        parts.map(|(seeds, steps)| threads.spawn(move || live(seeds, steps))).map(|part| part.join().unwrap())
     });
-    let operations: usize = halves.iter().sum();
+    let operations: usize = parts.iter().sum();
     assert!(operations >= 10_000, "{operations}");
 }

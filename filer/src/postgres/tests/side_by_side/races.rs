@@ -21,13 +21,13 @@ async fn work(filer: &Arc<Postgres>, op: Op) -> Reply {
     filer.apply(asked, Turn::Alone, None).await.unwrap().remove(0).unwrap()
 }
 
-/// Joins copies of the first content that has several.
-async fn join(filer: &Arc<Postgres>) {
+/// Joins copies of the first content that has several. Whether a tenant got another copy.
+async fn join(filer: &Arc<Postgres>) -> bool {
     let looked = filer.query(|rows| Ok(duplicates(rows, None, 1_000)?)).await.unwrap();
-    if let Some(found) = looked.found {
-        let (winner, loser) = (found.copies[0].id, found.copies[1].id);
-        work(filer, Op::Merge(Merge { hash: found.chunk.hash, winner, loser, max: 100 })).await;
-    }
+    let Some(found) = looked.found else { return false };
+    let (winner, loser) = (found.copies[0].id, found.copies[1].id);
+    let merged = work(filer, Op::Merge(Merge { hash: found.chunk.hash, winner, loser, max: 100 })).await;
+    matches!(merged, Reply::Swept { done: 1.., .. })
 }
 
 /// Condemns what nobody has, and says which needles are deleted for that. Forgets them, or is cut off before.
@@ -69,10 +69,12 @@ fn merger_and_collector_race_uploads_and_deletes_and_no_needle_is_missed_or_left
         let over = AtomicBool::new(false);
         let background = async {
             let (mut deleted, mut random) = (BTreeSet::new(), StdRng::seed_from_u64(9));
+            let mut has_joined = false;
             while !over.load(Ordering::Relaxed) {
-                join(&filers[0]).await;
+                has_joined |= join(&filers[0]).await;
                 deleted.extend(collect(&filers[0], random.random()).await);
             }
+            assert!(has_joined, "the merger had no part in it");
             deleted
         };
         let writing = async {

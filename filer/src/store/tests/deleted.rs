@@ -1,0 +1,32 @@
+//! What becomes of a deleted tenant's files, where each has its own.
+
+use hay_common::ids::{EntryId, TenantId};
+
+use super::*;
+use crate::namespace::command::{Administer, Change};
+
+#[test]
+fn the_files_of_a_deleted_tenant_go_with_its_last_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut stored = Stored::open_in(PathIndexMode::RocksDbPerTenant, &dir.path().join("filer"));
+    stored.apply(&commands(0));
+    let families = || {
+        let inside = std::fs::read_dir(dir.path().join("filer")).unwrap().map(|entry| entry.unwrap().path());
+        let mut databases = inside.filter(|path| path.join("CURRENT").is_file());
+        rocksdb::DB::list_cf(&rocksdb::Options::default(), databases.next().unwrap()).unwrap().len()
+    };
+    let mut apply = |op| stored.apply(&[Proposal { wall_ms: START_MS, op }]).remove(0);
+    let administer = |sequence, change| {
+        let action = Action::Administer(Administer { change, idempotency: None });
+        Op::Client(ClientCommand { token: TOKEN, session: SessionId::from_random(9), sequence, action })
+    };
+    let (before, tenant) = (families(), TenantId::from_random(70));
+    apply(administer(
+        1,
+        Change::CreateTenant { name: "other".into(), tenant, root: EntryId::from_random(71) },
+    ));
+    assert_eq!(families(), before + 1);
+    apply(administer(2, Change::DeleteTenant { tenant }));
+    while apply(Op::ClearTenants) != (Reply::Swept { done: 0, more: false }) {}
+    assert_eq!(families(), before);
+}
