@@ -9,6 +9,13 @@ use toml::{Table, Value};
 /// Larger than any such file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// Settings that may stand in a table as well, with their flags.
+const IN_TABLES: [(&str, &str); 3] = [
+    ("storage.path_index.mode", "path_index_mode"),
+    ("storage.path_index.layout", "path_index_layout"),
+    ("storage.path_index.cache_size_mb", "cache_size_mb"),
+];
+
 /// A file of settings that can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -77,8 +84,9 @@ pub fn with_settings(command: Command, arguments: &[std::ffi::OsString]) -> Resu
     let table = read(&path)?;
     let Some(known) = command.find_subcommand(&role) else { return Ok(command) };
     let mut defaults: Vec<(String, Vec<String>)> = Vec::new();
-    for (name, value) in table {
+    for (name, value) in flat(table) {
         let id = name.replace('-', "_");
+        let id = IN_TABLES.iter().find(|(long, _)| *long == id).map_or(id, |(_, flag)| (*flag).to_owned());
         let argument = known.get_arguments().find(|argument| argument.get_id() == id.as_str());
         let Some(argument) = argument.filter(|_| id != "config") else {
             return Err(SettingsError::Unknown { path, name, role });
@@ -98,6 +106,17 @@ pub fn with_settings(command: Command, arguments: &[std::ffi::OsString]) -> Resu
             sub.mut_arg(id, |argument| argument.required(false).default_values(values))
         })
     }))
+}
+
+/// All values, those in tables under names like `storage.path_index.mode`. The parser of TOML bounds how deep these are.
+fn flat(table: Table) -> Vec<(String, Value)> {
+    let named = |(name, value)| match value {
+        Value::Table(inner) => {
+            flat(inner).into_iter().map(|(own, value)| (format!("{name}.{own}"), value)).collect()
+        }
+        value => vec![(name, value)],
+    };
+    table.into_iter().flat_map(named).collect()
 }
 
 /// The role and its `--config`, from wherever that came.
@@ -138,20 +157,24 @@ mod tests {
     use clap::{CommandFactory, FromArgMatches};
 
     use super::*;
-    use crate::flags::{Cli, Command as Typed};
+    use crate::flags::{Cli, Command as Typed, FilerCommand};
     use crate::roles::GatewayArgs;
-    use crate::server::CompressFlag;
+    use crate::server::{CompressFlag, EngineFlag, LayoutFlag};
 
-    fn parse(file: &str, flags: &[&str]) -> Result<GatewayArgs, String> {
+    fn typed(role: &str, file: &str, flags: &[&str]) -> Result<Typed, String> {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("gateway.toml");
+        let path = dir.path().join("settings.toml");
         std::fs::write(&path, file).unwrap();
-        let mut arguments: Vec<_> = ["hay", "gateway", "--config"].map(Into::into).to_vec();
+        let mut arguments: Vec<_> = ["hay", role, "--config"].map(Into::into).to_vec();
         arguments.push(path.into());
         arguments.extend(flags.iter().map(Into::into));
         let command = with_settings(Cli::command(), &arguments).map_err(|e| e.to_string())?;
         let matches = command.try_get_matches_from(arguments).map_err(|e| e.to_string())?;
-        match Cli::from_arg_matches(&matches).map_err(|e| e.to_string())?.command {
+        Ok(Cli::from_arg_matches(&matches).map_err(|e| e.to_string())?.command)
+    }
+
+    fn parse(file: &str, flags: &[&str]) -> Result<GatewayArgs, String> {
+        match typed("gateway", file, flags)? {
             Typed::Gateway(args) => Ok(args),
             other => panic!("{other:?}"),
         }
@@ -178,6 +201,22 @@ mod tests {
         assert!(args.oidc.oidc_issuer.len() == 2 && args.oidc.config().is_ok());
         let args = parse(WHOLE, &["--masters", "d:4,e:5", "--workers", "1"]).unwrap();
         assert_eq!((args.masters.len(), args.process.workers), (2, 1));
+    }
+
+    #[test]
+    fn the_path_index_may_be_set_in_a_table() {
+        let filer = |file| typed("filer", file, &["--dir", "d", "--cluster-key", "k", "--masters", "a:1"]);
+        let whole = "[storage.path_index]\nmode = \"memory\"\nlayout = \"per_tenant\"\ncache_size_mb = 7";
+        let Ok(Typed::Filer(FilerCommand::Run(args))) = filer(whole) else { panic!("{:?}", filer(whole)) };
+        assert_eq!(
+            (args.path_index_mode, args.path_index_layout),
+            (EngineFlag::Memory, LayoutFlag::PerTenant)
+        );
+        assert_eq!(args.cache_size_mb, 7);
+        assert!(filer("storage.path_index.kind = 1").unwrap_err().contains("storage.path_index.kind"));
+        assert!(
+            filer("cache-size-mb = 1\nstorage.path_index.cache_size_mb = 2").unwrap_err().contains("twice")
+        );
     }
 
     #[test]

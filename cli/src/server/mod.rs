@@ -20,7 +20,7 @@ use std::time::Duration;
 use anyhow::Context;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
-use hay_common::limits::STAGE_BYTES_MAX;
+use hay_common::limits::{SNAPSHOT_EVERY_ENTRIES, STAGE_BYTES_MAX};
 use hay_common::model::Durability;
 use hay_common::random::SystemRandom;
 use hay_filer::PathIndexMode;
@@ -73,6 +73,9 @@ pub struct Args {
     /// Look this often for contents that several tenants have stored, and keep one copy of each
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     pub merge_every: Duration,
+    /// Entries of the log between two snapshots of the metadata: a start applies what has come since the last one again
+    #[arg(long, value_name = "N", default_value_t = SNAPSHOT_EVERY_ENTRIES, value_parser = clap::value_parser!(u64).range(100..))]
+    pub snapshot_every: u64,
     /// Let tenants count on each other's contents at once, in place of storing their own until those are merged. WARNING: by how long a PUT
     /// takes a tenant can tell then whether another has the same file. Only where tenants trust each other
     #[arg(long)]
@@ -197,6 +200,7 @@ pub enum LayoutFlag {
     /// All tenants in the same files
     Shared,
     /// Files of its own for each tenant, which go at once when it is deleted. Only with rocksdb
+    #[value(alias = "per_tenant")]
     PerTenant,
 }
 

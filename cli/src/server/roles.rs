@@ -84,6 +84,7 @@ impl Roles {
             },
             cache_size_mb: args.cache_size_mb,
             free_space_reserve_bytes: reserve_bytes,
+            snapshot_every_entries: args.snapshot_every,
             changes_kept: args.changes_kept,
             audit_kept: args.audit_kept,
             usage_kept: args.usage_kept,
