@@ -6,8 +6,8 @@ cd "$(dirname "$0")/.."
 
 packages="g++ cmake libclang-dev"
 # Tests of a full disk make a small file system of their own; those of the metadata in PostgreSQL start one; those of the page for uploads a
-# browser; and what the README has its readers type needs curl.
-[ "${1:-}" != tests ] || packages="$packages curl e2fsprogs mount postgresql python3-venv chromium chromium-driver"
+# browser; those of what is days old a clock that is wrong; and what the README has its readers type needs curl.
+[ "${1:-}" != tests ] || packages="$packages curl e2fsprogs mount postgresql python3-venv chromium chromium-driver libfaketime"
 
 missing=""
 command -v g++ >/dev/null 2>&1 || missing="g++"
@@ -24,6 +24,7 @@ if [ "${1:-}" = tests ]; then
     python3 -c 'import venv, ensurepip' 2>/dev/null || missing="$missing python3-venv"
     command -v chromium >/dev/null 2>&1 || missing="$missing chromium"
     command -v chromedriver >/dev/null 2>&1 || missing="$missing chromium-driver"
+    ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || missing="$missing libfaketime"
 fi
 if [ -n "$missing" ]; then
     install="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends $packages"

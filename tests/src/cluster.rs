@@ -10,6 +10,7 @@ mod filers;
 mod files;
 mod full;
 mod garbage;
+mod indexes;
 mod leader;
 mod lost;
 mod members;
@@ -17,6 +18,7 @@ mod recovered;
 mod repairs;
 mod restarts;
 mod rot;
+mod strays;
 
 use crate::harness::{Cluster, Pattern, Shape, heavy, seed};
 

@@ -1,6 +1,7 @@
 //! The room of removed files comes back, and nothing that a file has goes with it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -17,6 +18,9 @@ use crate::uploads;
 /// More than COLLECT_AGAIN_MAX: so long it may rest where nothing could be done before.
 const COLLECTED_WITHIN: Duration = Duration::from_secs(400);
 const CHUNK: u64 = 8 << 20;
+
+/// Contents by their paths.
+type Files = BTreeMap<String, Pattern>;
 
 /// A server that keeps nothing which no file has.
 fn start(mut start: Start) -> Server {
@@ -119,37 +123,76 @@ async fn garbage_of_removed_files_gives_its_room_back_and_what_is_left_is_whole(
     are_whole(&server.api(), kept.into_iter().map(|(_, file)| file)).await;
 }
 
-/// Many store, replace and remove the same contents, while what nobody has is collected at once.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_is_never_what_somebody_has_just_stored_again() {
-    let _turn = heavy().await;
-    let (server, seed) = (start(Start::default()), seed());
-    let writers = (0..8u64).map(|writer| {
-        let (api, mut random) = (server.api(), StdRng::seed_from_u64(seed ^ writer));
-        tokio::spawn(async move {
-            let mut own = BTreeMap::new();
-            for _ in 0..amount("HAY_ROUNDS", 150, 3_000) {
-                let path = format!("again/{writer}/{}", random.random_range(0..6));
-                if random.random_range(0..3) == 0 {
-                    if own.remove(&path).is_some() {
-                        api.delete(&path).await.ok();
-                    }
-                    continue;
-                }
-                // Few contents: each comes and goes all the time.
-                let content = random.random_range(0..5);
-                let pattern = Pattern::new(seed + content, 1_000 + content * 90_000);
-                api.put(&path, pattern.bytes()).await.ok();
-                own.insert(path, pattern);
+/// Two tenants with a key each.
+fn two_tenants(server: &Server) -> [Api; 2] {
+    ["same-a", "same-b"].map(|name| {
+        run(server, &["tenant", "create", name], &[]).ok();
+        let token = run(server, &["key", "create", name, "first"], &[]).ok().text();
+        server.api().with_token(Some(token.trim()))
+    })
+}
+
+/// Stores, replaces and removes few contents until it is told to stop: each comes and goes all the time. Gives the files that are left.
+async fn come_and_go(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop: &AtomicBool) -> Files {
+    let (mut own, mut random) = (Files::new(), StdRng::seed_from_u64(seed ^ writer));
+    while !stop.load(Ordering::Relaxed) {
+        rounds.fetch_add(1, Ordering::Relaxed);
+        let path = format!("again/{writer}/{}", random.random_range(0..4));
+        // Whatever was joined and collected since it was stored.
+        are_whole(&api, own.get(&path).map(|pattern| (path.clone(), *pattern))).await;
+        if random.random_range(0..3) == 0 {
+            if own.remove(&path).is_some() {
+                api.delete(&path).await.ok();
             }
-            own
+            continue;
+        }
+        let content = random.random_range(0..8);
+        let pattern = Pattern::new(seed + content, 1_000 + content * 50_000);
+        api.put(&path, pattern.bytes()).await.ok();
+        own.insert(path, pattern);
+    }
+    own
+}
+
+/// Two tenants store, replace and remove the same contents, while their copies are joined and what nobody has is collected at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn garbage_is_never_what_somebody_has_just_stored_again_or_was_given_by_the_merger() {
+    const WRITERS: u64 = 8;
+    let _turn = heavy().await;
+    let mut own = Start::unstaged();
+    own.args.extend(["--merge-every", "50ms"].map(str::to_owned));
+    let (server, seed) = (start(own), seed());
+    let tenants = two_tenants(&server);
+    let of = |writer: u64| tenants[writer as usize % 2].clone();
+    let (rounds, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let wanted = amount("HAY_ROUNDS", 300, 3_000);
+    let enough = async {
+        eventually_async("merger and collector have had their part", COLLECTED_WITHIN, || async {
+            let filer = server.api().status().await["filer"].clone();
+            let done =
+                [&filer["merger"]["joined"], &filer["garbage"]["gone"]].map(|count| count.as_u64().unwrap());
+            let is_enough =
+                rounds.load(Ordering::Relaxed) >= WRITERS * wanted && done.iter().all(|n| *n >= wanted / 10);
+            if is_enough { Ok(()) } else { Err(filer.to_string()) }
         })
-    });
-    let files: Vec<_> = join_all(writers).await.into_iter().flat_map(|own| own.unwrap()).collect();
+        .await;
+        stop.store(true, Ordering::Relaxed);
+    };
+    let writers = join_all((0..WRITERS).map(|writer| come_and_go(of(writer), seed, writer, &rounds, &stop)));
+    let (files, ()) = tokio::join!(writers, enough);
+    for (writer, own) in (0..).zip(files) {
+        are_whole(&of(writer), own.clone()).await;
+        for path in own.keys() {
+            of(writer).delete(path).await.ok();
+        }
+    }
     let filer = all_collected(&server.api()).await;
-    assert!(filer["garbage"]["gone"].as_u64() > Some(0), "{filer}");
-    println!("{} files are left; {}", files.len(), filer["garbage"]);
-    are_whole(&server.api(), files).await;
+    println!("{rounds:?} rounds; merger {}, garbage {}", filer["merger"], filer["garbage"]);
+    assert_eq!(filer["copies"], 0, "{filer}");
+    eventually("no needle is left in any volume", COLLECTED_WITHIN, || {
+        let volumes = volumes(&server);
+        if sum(&volumes, "needles") == 0 { Ok(()) } else { Err(format!("{volumes:?}")) }
+    });
 }
 
 /// Killed wherever it is, in the middle of deletes and of collecting, it loses nothing and leaves nothing.
@@ -190,11 +233,7 @@ async fn garbage_of_joined_copies_leaves_each_tenant_its_file() {
     // What works in the background leaves most of the time to others.
     let within = COLLECTED_WITHIN.max(Duration::from_secs(bytes >> 21));
     let file = Pattern::new(seed(), bytes);
-    let tenants = ["same-a", "same-b"].map(|name| {
-        run(&server, &["tenant", "create", name], &[]).ok();
-        let token = run(&server, &["key", "create", name, "first"], &[]).ok().text();
-        server.api().with_token(Some(token.trim()))
-    });
+    let tenants = two_tenants(&server);
     // One by a single request, one by many.
     tenants[0].put("same", reqwest::Body::wrap_stream(pattern_stream(file))).await.ok();
     let chunks = bytes.div_ceil(CHUNK);

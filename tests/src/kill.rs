@@ -14,11 +14,24 @@ use load::Load;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_in_the_middle_of_writes_loses_nothing_acknowledged() {
+    killed_in_the_middle_of_writes(&[], amount("HAY_ROUNDS", 4, 20)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kill_nine_loses_nothing_acknowledged_in_the_other_engines_of_the_path_index() {
+    for engine in ["--path-index-mode=memory", "--path-index-mode=leveldb", "--path-index-layout=per-tenant"]
+    {
+        println!("{engine}");
+        killed_in_the_middle_of_writes(&[engine, "--snapshot-every=100"], amount("HAY_ROUNDS", 2, 20)).await;
+    }
+}
+
+async fn killed_in_the_middle_of_writes(args: &[&str], rounds: u64) {
     let _turn = heavy().await;
-    let rounds = amount("HAY_ROUNDS", 4, 20);
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
-    let mut server = Server::start();
+    let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+    let mut server = Server::start_with(Start { args, ..Start::default() });
     let mut history = History::new(seed);
     for round in 0..rounds {
         let load = Load::start(server.api(), history, random.random());

@@ -33,6 +33,8 @@ mod composed;
 #[cfg(test)]
 mod compression;
 #[cfg(test)]
+mod convert;
+#[cfg(test)]
 mod counts;
 #[cfg(test)]
 mod dedup;

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::FilerClient;
 use hay_client::group::{Members, filers, masters};
 use hay_client::master::MasterClient;
+use hay_client::{FilerClient, Peers};
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::RealDisk;
 use hay_common::ids::NodeId;
@@ -335,6 +335,11 @@ impl Cluster {
         let (credentials, clock, random) = self.credentials();
         let members = Members::at(&self.masters).unwrap();
         MasterClient::start(masters(members, &credentials, clock.clone(), random.clone()), clock, random)
+    }
+
+    /// … and the volume servers.
+    pub fn peers(&self) -> Peers {
+        Peers::new(Some(self.credentials().0))
     }
 
     /// The name of the master that others call by `address`.

@@ -19,13 +19,15 @@ pub struct Process {
     args: Vec<String>,
     /// Where it says how it is.
     pub operations: SocketAddr,
+    /// By so many seconds its date is wrong, from its next start on.
+    pub clock_ahead_s: i64,
     log: PathBuf,
     child: Option<Child>,
 }
 
 impl Process {
     pub fn new(name: &str, args: Vec<String>, operations: SocketAddr, log: PathBuf) -> Self {
-        Self { name: name.to_owned(), args, operations, log, child: None }
+        Self { name: name.to_owned(), args, operations, clock_ahead_s: 0, log, child: None }
     }
 
     /// Further arguments from its next start on.
@@ -41,6 +43,7 @@ impl Process {
             .args(&self.args)
             .env_clear()
             .envs(std::env::var("HAY_LOG").map(|filter| ("HAY_LOG", filter)))
+            .envs((self.clock_ahead_s != 0).then(|| wrong_clock(self.clock_ahead_s)).into_iter().flatten())
             .stdin(Stdio::null())
             .stdout(log())
             .stderr(log())
@@ -109,6 +112,21 @@ impl Process {
     pub fn log_file(&self) -> &Path {
         &self.log
     }
+}
+
+/// The environment in which a program is told another date, by libfaketime. What it measures spans with stays right.
+fn wrong_clock(ahead_s: i64) -> [(&'static str, String); 4] {
+    let inside = std::fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path());
+    let library = inside.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
+    [
+        (
+            "LD_PRELOAD",
+            library.expect("libfaketime is missing: `make test` installs it").display().to_string(),
+        ),
+        ("FAKETIME", format!("{ahead_s:+}")),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+        ("FAKETIME_DISABLE_SHM", "1".to_owned()),
+    ]
 }
 
 impl Drop for Process {
