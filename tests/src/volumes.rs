@@ -1,7 +1,6 @@
 //! What an operator does with volumes: `hay volume create`, `seal`, `verify` and `compact`.
 
 use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -111,21 +110,16 @@ async fn volumes_that_are_sealed_while_files_are_stored_cost_no_write() {
     }
 }
 
-/// Changes a byte of the first needle that was stored in any volume; gives the volume's number.
+/// Changes a byte of the first needle in the volume that has most, so that others follow it; gives the volume's number.
 fn rot(server: &Server) -> String {
     let files = fs::read_dir(server.dir().join("volume")).unwrap().map(|entry| entry.unwrap().path());
-    let volumes: Vec<PathBuf> =
-        files.filter(|path| path.extension().is_some_and(|ending| ending == "vol")).collect();
+    let volumes = files.filter(|path| path.extension().is_some_and(|ending| ending == "vol"));
+    let read = volumes.map(|path| (fs::read(&path).unwrap(), path));
+    let (mut bytes, path) = read.max_by_key(|(bytes, _)| bytes.iter().rposition(|byte| *byte != 0)).unwrap();
     let first_data = 4128 + 40;
-    for path in volumes {
-        let mut bytes = fs::read(&path).unwrap();
-        if bytes.get(4096).is_some_and(|byte| *byte != 0) {
-            bytes[first_data] ^= 1;
-            fs::write(&path, bytes).unwrap();
-            return path.file_stem().unwrap().to_str().unwrap().trim_start_matches('0').to_owned();
-        }
-    }
-    panic!("no volume has needles");
+    bytes[first_data] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    path.file_stem().unwrap().to_str().unwrap().trim_start_matches('0').to_owned()
 }
 
 #[tokio::test]

@@ -35,12 +35,14 @@ pub(crate) struct Journal {
 pub(crate) struct Written {
     pub file: Arc<dyn DiskFile>,
     pub end: u64,
+    /// All of it could be read when the volume was opened: the index has what it says.
+    pub was_whole: bool,
 }
 
 impl Journal {
     /// All tombstones that were acknowledged; `None` where there is none.
     pub fn written(&self) -> Option<Written> {
-        self.file.clone().map(|file| Written { file, end: self.end })
+        self.file.clone().map(|file| Written { file, end: self.end, was_whole: self.damaged == 0 })
     }
 
     /// Enters the tombstones that are there into the index; gives the bytes that became garbage by them. A tombstone that can't be
@@ -188,13 +190,24 @@ impl Volume {
         Ok(places)
     }
 
-    /// Whether the medium has every tombstone of the journal as it was written. Blocks.
-    pub(super) fn is_journal_whole(&self) -> io::Result<bool> {
-        let Some(Written { end, .. }) = self.journal.lock().written() else { return Ok(true) };
-        let file = self.shared.disk.open_uncached(&self.paths.tombstones)?;
-        let outcome =
-            replay_all(file.as_ref(), Replay::new(self.seeds.of_journal(), 0, end, end), &mut Index::new())?;
-        Ok(outcome.corrupt_count == 0 && outcome.end == end)
+    /// Whether the journal has rotted since the volume was opened, by so many `looks` at the medium. Blocks.
+    ///
+    /// # Errors
+    /// Where it can't be opened: that says nothing of it.
+    pub(super) fn has_journal_rotted(&self, looks: usize) -> io::Result<bool> {
+        let Some(Written { end, was_whole: true, .. }) = self.journal.lock().written() else {
+            return Ok(false);
+        };
+        let file = match self.shared.disk.open_uncached(&self.paths.tombstones) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            opened => opened?,
+        };
+        let is_whole = |_| {
+            let replay = Replay::new(self.seeds.of_journal(), 0, end, end);
+            let outcome = replay_all(file.as_ref(), replay, &mut Index::new());
+            outcome.is_ok_and(|outcome| outcome.corrupt_count == 0 && outcome.end == end)
+        };
+        Ok(!(0..looks).any(is_whole))
     }
 
     /// Once their tombstones are on disk.

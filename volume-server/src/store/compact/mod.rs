@@ -9,8 +9,8 @@
 //! 3. What was deleted meanwhile is deleted there too. Then nobody may delete or change the state any more: the rest of the
 //!    deletions; a comparison of both indexes; the new state; and the new file takes the old one's place (`switch.rs`).
 //!
-//! Nothing is left behind but what a tombstone names, whatever the index says. Whatever goes wrong before the new state is there
-//! leaves the old file what it was.
+//! Nothing is left behind but what a tombstone names, whatever the index says; where tombstones have rotted since the index took them in, no
+//! more than these were. Whatever goes wrong before the new state is there leaves the old file what it was.
 
 mod source;
 mod switch;

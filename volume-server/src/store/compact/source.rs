@@ -39,8 +39,10 @@ pub(super) struct Source {
     /// Sum over the places of needles that were left behind, less those that tombstones name. Only what was deleted may be left
     /// behind, whatever the index says: then it is 0.
     unexplained: u64,
-    /// Some of the journal's tombstones can't be read.
-    lacks_tombstones: bool,
+    /// Their number, likewise.
+    unexplained_count: i64,
+    /// Records of the journal that can't be read any more: so many needles may be left behind without a tombstone.
+    rotten_tombstones: u64,
 }
 
 impl Source {
@@ -56,7 +58,8 @@ impl Source {
             gaps: Vec::new(),
             unreadable: 0,
             unexplained: 0,
-            lacks_tombstones: false,
+            unexplained_count: 0,
+            rotten_tombstones: 0,
         }
     }
 
@@ -71,7 +74,7 @@ impl Source {
             self.pass_over(self.end, old)?;
             return Ok(None);
         };
-        let window = self.window(old, &range)?;
+        let window = self.window(old, old.data.as_ref(), &range)?;
         let mut records = Vec::new();
         // What a record is worth says the old index, not this one.
         self.replay.feed_and_tell(&window, &mut Index::new(), &mut |record| records.push(record));
@@ -91,14 +94,19 @@ impl Source {
         std::mem::take(&mut self.youngest_ms)
     }
 
-    /// What the disk gives. Zeros stand for the rest: no checksum takes them for something else.
-    fn window(&mut self, old: &Volume, range: &Range<u64>) -> Result<Vec<u8>, CompactError> {
+    /// What the disk gives of one of the old volume's files. Zeros stand for the rest: no checksum takes them for something else.
+    pub fn window(
+        &mut self,
+        old: &Volume,
+        file: &dyn DiskFile,
+        range: &Range<u64>,
+    ) -> Result<Vec<u8>, CompactError> {
         let mut window = vec![0; (range.end - range.start) as usize];
-        if read_exact_at(old.data.as_ref(), &mut window, range.start).is_ok() {
+        if read_exact_at(file, &mut window, range.start).is_ok() {
             return Ok(window);
         }
         for (piece, at) in window.chunks_mut(SECTOR_BYTES).zip((range.start..).step_by(SECTOR_BYTES)) {
-            if read_exact_at(old.data.as_ref(), piece, at).is_err() {
+            if read_exact_at(file, piece, at).is_err() {
                 piece.fill(0);
                 self.unreadable += 1;
             }
@@ -165,11 +173,13 @@ impl Source {
 
     fn left_behind(&mut self, offset: u64) {
         self.unexplained = self.unexplained.wrapping_add(mixed(offset));
+        self.unexplained_count += 1;
     }
 
     /// A tombstone names the needle at `offset`, and nothing of that needle is in the new file.
     pub fn deleted(&mut self, offset: u64) {
         self.unexplained = self.unexplained.wrapping_sub(mixed(offset));
+        self.unexplained_count -= 1;
     }
 
     /// The same of a needle that is in the new file, and is deleted there. Another replica may have given it.
@@ -177,9 +187,9 @@ impl Source {
         self.damaged.retain(|(_, damaged)| *damaged != offset);
     }
 
-    /// Not all of the journal can be read.
-    pub fn lacks_tombstones(&mut self) {
-        self.lacks_tombstones = true;
+    /// So many records of the journal, which the index has taken in, can't be read any more.
+    pub fn has_rotten(&mut self, records: u64) {
+        self.rotten_tombstones += records;
     }
 
     fn is_gap(&self, offset: u64) -> bool {
@@ -189,7 +199,9 @@ impl Source {
     /// Whether all that was left behind was deleted. Where tombstones may stand that can't be read only the index knows: it does, as
     /// the volume is not incomplete then.
     pub fn is_explained(&self) -> bool {
-        self.unexplained == 0 || !self.gaps.is_empty() || self.lacks_tombstones
+        let has_rotted = u64::try_from(self.unexplained_count)
+            .is_ok_and(|count| (1..=self.rotten_tombstones).contains(&count));
+        self.unexplained == 0 || !self.gaps.is_empty() || has_rotted
     }
 
     /// What other replicas have to give, where there is something. A damaged needle that was deleted meanwhile is not missed.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hay_common::disk::atomic_publish;
-use hay_needle::{Header, Index, Replay, State, Superblock};
+use hay_needle::{HEADER_BYTES, Header, Index, Replay, State, Superblock};
 
-use super::{Compaction, Lacking, Next, read_window};
+use super::{Compaction, Lacking, Next};
 use crate::store::draft::Draft;
 use crate::store::error::{At, CompactError, StoreError};
 use crate::store::layout::VolumePaths;
@@ -131,15 +131,17 @@ impl Store {
 impl Compaction {
     /// Deletes in the new file what was deleted in the old one since it was copied.
     fn repeat_deletions(&mut self, written: Option<Written>) -> Result<(), CompactError> {
-        let Some(Written { file, end }) = written.filter(|_| !is_broken(Rule::DeletionsRepeated)) else {
+        let Some(Written { file, end, was_whole }) = written.filter(|_| !is_broken(Rule::DeletionsRepeated))
+        else {
             return Ok(());
         };
-        let path = &self.old.paths.tombstones;
+        let mut unread = (end - self.journal_to) / HEADER_BYTES as u64;
         let mut replay = Replay::new(self.old.seeds.of_journal(), self.journal_to, end, end);
         while let Some(range) = replay.wants() {
-            let window = read_window(file.as_ref(), &range).at(path)?;
+            let window = self.source.window(&self.old, file.as_ref(), &range)?;
             let mut records = Vec::new();
             replay.feed_and_tell(&window, &mut Index::new(), &mut |record| records.push(record));
+            unread = unread.saturating_sub(records.len() as u64);
             let (mut places, mut taken) = (Places::new(), HashSet::new());
             for record in records {
                 let Header::Tombstone { key, cookie, offset } = record.header else { continue };
@@ -160,8 +162,11 @@ impl Compaction {
             self.delete(&places)?;
         }
         if replay.whole_to() != Some(end) {
-            // What is deleted does not come back for that: the old index lacks it, and the new one is compared with that.
-            self.source.lacks_tombstones();
+            // Only an index that has seen every tombstone, and every needle, can stand in for what can't be read.
+            if !was_whole || self.old.state.load().incomplete {
+                return Err(CompactError::Differs(self.old.id));
+            }
+            self.source.has_rotten(unread);
         }
         self.journal_to = end;
         Ok(())

@@ -14,7 +14,7 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// What a disk loses at once, at least.
 const SECTOR_BYTES: u64 = 4096;
 /// What is found damaged each of so many times is: one read may go wrong.
-const LOOKS: usize = 3;
+pub(super) const LOOKS: usize = 3;
 
 /// What a look at a part of a volume has found.
 pub(super) struct Look {

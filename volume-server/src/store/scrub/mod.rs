@@ -25,7 +25,7 @@ use super::recover::STATE_BYTES_MAX;
 use super::rules::{Rule, is_broken};
 use super::tombstones::Places;
 use super::volume::Volume;
-use look::{Look, Reader};
+use look::{LOOKS, Look, Reader};
 
 /// More than such a file ever has.
 const SCRUB_BYTES_MAX: u64 = 64 << 10;
@@ -99,7 +99,7 @@ impl Pass {
         }
         if from == 0 {
             volume.check_state();
-            volume.check_journal();
+            volume.check_journal()?;
         }
         if from < end {
             let look = self.reader.look(from, end)?;
@@ -228,14 +228,14 @@ impl Volume {
     }
 
     /// Has it written anew where tombstones have rotted, as long as its index knows what they said: the next start would not.
-    fn check_journal(&self) {
-        let found = self.is_journal_whole();
+    fn check_journal(&self) -> io::Result<()> {
         // Of one that was written anew meanwhile the journal is gone.
-        if !matches!(found, Ok(true)) && !self.retired.load(Ordering::Acquire) {
+        if self.has_journal_rotted(LOOKS)? && !self.retired.load(Ordering::Acquire) {
             self.damaged.store(true, Ordering::Relaxed);
             self.shared.meters.corrupt.increment(1);
-            tracing::error!(volume = %self.id, error = ?found.err(), "the journal of its deletions is damaged");
+            tracing::error!(volume = %self.id, "the journal of its deletions is damaged");
         }
+        Ok(())
     }
 
     /// What is deleted is missed by nobody.

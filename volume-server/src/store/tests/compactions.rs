@@ -210,22 +210,58 @@ async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
     is_whole_from(&store, 23).await;
 }
 
+/// A bit flips in the journal, in its first tombstone or its last.
+fn spoil_journal(dir: &Path, is_last: bool) {
+    let path = dir.join("00000007.tombstones");
+    let mut bytes = std::fs::read(&path).unwrap();
+    let at = if is_last { bytes.len() - 9 } else { 40 };
+    bytes[at] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+}
+
 #[tokio::test]
 async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
-    // The first of the journal, and the last, which a start would take for a torn write.
-    for from_the_end in [false, true] {
-        let (dir, store) = prepared().await;
-        let path = dir.path().join("00000007.tombstones");
-        let mut bytes = std::fs::read(&path).unwrap();
-        let at = if from_the_end { bytes.len() - 9 } else { 40 };
-        bytes[at] ^= 1;
-        std::fs::write(&path, bytes).unwrap();
+    // A start would take the last for a torn write.
+    for harm in ["first", "last", "unreadable"] {
+        let (dir, disk, store) = on_a_faulty_disk(0).await;
+        match harm {
+            "unreadable" => disk.lose(".tombstones", 64..100),
+            _ => spoil_journal(dir.path(), harm == "last"),
+        }
         assert!(!info(&store).damaged);
         super::scrubs::scrub(&store, SMALL);
-        assert!(info(&store).damaged);
+        assert!(info(&store).damaged, "{harm}");
         assert!(compact(&store, SMALL).unwrap() > 0);
         assert!(!info(&store).damaged);
         is_whole_from(&store, 20).await;
+    }
+}
+
+#[tokio::test]
+async fn a_rotten_tombstone_excuses_one_needle_and_only_to_an_index_that_has_seen_everything() {
+    for doubt in ["the index has lost a needle", "the volume is incomplete", "it was opened since"] {
+        let (dir, mut store) = prepared().await;
+        // So that the first batch is not the last.
+        assert_eq!(delete(&store, 20..21), 1);
+        spoil_journal(dir.path(), false);
+        let volume = store.volume(SMALL).unwrap();
+        match doubt {
+            "the index has lost a needle" => {
+                volume.forget(&volume.to_delete(&[(NeedleKey(25), Cookie(1))]).unwrap())
+            }
+            "the volume is incomplete" => volume.mark_incomplete().unwrap(),
+            _ => {
+                drop((volume, store));
+                store = open(dir.path());
+                super::scrubs::scrub(&store, SMALL);
+                assert!(
+                    info(&store).read_only.is_some() && !info(&store).damaged,
+                    "it is for the masters to replace"
+                );
+            }
+        }
+        store.begin_compaction(SMALL).unwrap();
+        assert!(matches!(to_its_end(&store), Err(CompactError::Differs(SMALL))), "{doubt}");
     }
 }
 
