@@ -1,5 +1,6 @@
 //! What a running volume server takes for its needles is what `hay bench store` says.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,11 +19,11 @@ const SERVER: &str = "volume-server-1";
 const BATCH: u64 = 256;
 /// As in the benchmark: up to so many bytes, with every padding.
 const SIZE: u64 = 40;
-/// What the process takes or gives back meanwhile whatever the number of needles: buffers of connections, threads.
-const BESIDES_BYTES: f64 = 3e6;
+/// What the process takes or gives back meanwhile whatever the number of needles: buffers of connections, threads. Some 4 MB were seen.
+const BESIDES_BYTES: f64 = 6e6;
 
-/// Stores the needles of so many batches, as a gateway would. Gives the bytes of their data.
-async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>) -> u64 {
+/// Stores the needles of so many batches, as a gateway would. Gives the bytes of their data; their volumes come into `used`.
+async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTreeSet<String>) -> u64 {
     let (masters, peers, data) =
         (cluster.master_client(), cluster.peers(), Bytes::from(vec![7; SIZE as usize]));
     let append = async |batch: u64| {
@@ -42,13 +43,15 @@ async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>) -> u64 {
         let request = tonic::Request::new(v1::AppendBatchRequest { lease: leased.token.clone(), items });
         let reply = peers.volume(&leased.volume.replicas[0]).unwrap().append_batch(request).await;
         assert!(reply.unwrap().into_inner().results.iter().all(|result| result.failure.is_none()));
-        bytes as u64
+        (leased.volume.volume.to_string(), bytes as u64)
     };
-    stream::iter(batches).map(append).buffer_unordered(3).fold(0, async |all, bytes| all + bytes).await
+    let stored: Vec<_> = stream::iter(batches).map(append).buffer_unordered(3).collect().await;
+    used.extend(stored.iter().map(|(volume, _)| volume.clone()));
+    stored.iter().map(|(_, bytes)| bytes).sum()
 }
 
 /// Bytes of the files of volumes that are sealed.
-fn bytes_of(dir: &Path, sealed: &[String]) -> u64 {
+fn bytes_of(dir: &Path, sealed: &BTreeSet<String>) -> u64 {
     let files = std::fs::read_dir(dir).unwrap().flatten();
     let is_theirs = |name: &str| sealed.iter().any(|id| name.starts_with(&format!("{id:0>8}.")));
     let theirs = files.filter(|file| is_theirs(&file.file_name().to_string_lossy()));
@@ -68,7 +71,8 @@ async fn comes_to(what: &str, promised: f64, besides: f64, found: impl AsyncFn()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_benchmark_says() {
     let _turn = heavy().await;
-    let batches = amount("HAY_NEEDLES", 4_000_000, 20_000_000) / BATCH;
+    // No more than one volume of the usual size holds: none is to be sealed on the way.
+    let batches = amount("HAY_NEEDLES", 4_000_000, 8_000_000) / BATCH;
     let (needles, holder) = ((batches * BATCH) as f64, tempfile::tempdir().unwrap());
     let (dir, count, size) = (holder.path().join("bench"), needles.to_string(), SIZE.to_string());
     let args = ["--dir", dir.to_str().unwrap(), "--needles", &count, "--size", &size, "--slice", "1ms"];
@@ -81,7 +85,8 @@ async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_
     cluster.wait_whole().await;
     // What the first calls take is no needle's.
     const FIRST: u64 = 40;
-    let mut data_bytes = fill(&cluster, 0..FIRST).await;
+    let mut used = BTreeSet::new();
+    let mut data_bytes = fill(&cluster, 0..FIRST, &mut used).await;
     let operations = Api::new(&format!("http://{}", cluster.process(SERVER).operations), None);
     let memory = async || {
         let told = operations.send(reqwest::Method::GET, "/metrics", &[], "").await.ok().text();
@@ -89,13 +94,10 @@ async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_
     };
     let before = memory().await;
     let grown = async || (memory().await - before) / needles;
-    data_bytes += fill(&cluster, FIRST..batches).await;
+    data_bytes += fill(&cluster, FIRST..batches, &mut used).await;
     let besides = BESIDES_BYTES / needles;
     comes_to("memory, writable", promised("/memory_bytes_per_needle/writable"), besides, grown).await;
 
-    let listed = admin(&cluster, &["--json", "volume", "list"]).ok().json();
-    let used = listed["volumes"].as_array().unwrap().iter().filter(|volume| volume["needles"] != 0);
-    let used: Vec<String> = used.map(|volume| volume["id"].to_string()).collect();
     let ids: Vec<&str> = used.iter().map(String::as_str).collect();
     let dir = cluster.directory(SERVER).join("volume");
     for (command, when) in

@@ -315,12 +315,12 @@ async fn what_needles_take() {
 fn many_needles_take_little_memory() {
     let count = std::env::var("HAY_NEEDLES").unwrap_or_else(|_| "1000000".to_owned());
     let test = "store::tests::index_modes::what_needles_take";
-    // `hay` has two arenas, too.
+    // The allocator as `hay` sets it.
     for mode in ON_DISK {
         run(
             mode,
             &["--exact", test, "--nocapture"],
-            &[("HAY_NEEDLES_ALONE", &count), ("MALLOC_ARENA_MAX", "2")],
+            &[("HAY_NEEDLES_ALONE", &count), ("MALLOC_ARENA_MAX", "2"), ("MALLOC_MMAP_THRESHOLD_", "524288")],
         );
     }
 }
