@@ -320,6 +320,11 @@ pub enum CompactError {
         "the compacted file of volume {0} would not hold the same needles; the next start reads the old one anew"
     )]
     Differs(VolumeId),
+    /// The journal of deletions is damaged, and the index can't stand in for it.
+    #[error(
+        "not all deletions of volume {0} can be read: `hay volume repair` brings a whole copy; the old file stays"
+    )]
+    Tombstones(VolumeId),
     /// The disk failed while the files changed places.
     #[error("volume {volume} is read-only: {reason}")]
     Stranded {

@@ -10,7 +10,7 @@
 //!    deletions; a comparison of both indexes; the new state; and the new file takes the old one's place (`switch.rs`).
 //!
 //! Nothing is left behind but what a tombstone names, whatever the index says; where tombstones have rotted since the index took them in, no
-//! more than these were. Whatever goes wrong before the new state is there leaves the old file what it was.
+//! more than these may have been. Whatever goes wrong before the new state is there leaves the old file what it was.
 
 mod source;
 mod switch;

@@ -135,7 +135,8 @@ impl Compaction {
         else {
             return Ok(());
         };
-        let mut unread = (end - self.journal_to) / HEADER_BYTES as u64;
+        // Records that can't be read and may be tombstones; and where the next batch begins, with a record that is none.
+        let (mut unread, mut batch_at) = ((end - self.journal_to) / HEADER_BYTES as u64, self.journal_to);
         let mut replay = Replay::new(self.old.seeds.of_journal(), self.journal_to, end, end);
         while let Some(range) = replay.wants() {
             let window = self.source.window(&self.old, file.as_ref(), &range)?;
@@ -144,6 +145,10 @@ impl Compaction {
             unread = unread.saturating_sub(records.len() as u64);
             let (mut places, mut taken) = (Places::new(), HashSet::new());
             for record in records {
+                if let Header::Batch(batch) = record.header {
+                    unread = unread.saturating_sub(u64::from(record.offset != batch_at));
+                    batch_at = record.offset + HEADER_BYTES as u64 + u64::from(batch.bytes);
+                }
                 let Header::Tombstone { key, cookie, offset } = record.header else { continue };
                 // One that was there before means an earlier needle, of whose name there may be another since.
                 let slots = match record.offset < self.journal_before {
@@ -164,9 +169,9 @@ impl Compaction {
         if replay.whole_to() != Some(end) {
             // Only an index that has seen every tombstone, and every needle, can stand in for what can't be read.
             if !was_whole || self.old.state.load().incomplete {
-                return Err(CompactError::Differs(self.old.id));
+                return Err(CompactError::Tombstones(self.old.id));
             }
-            self.source.has_rotten(unread);
+            self.source.has_rotten(unread.saturating_sub(u64::from(batch_at < end)));
         }
         self.journal_to = end;
         Ok(())

@@ -99,7 +99,7 @@ impl Pass {
         }
         if from == 0 {
             volume.check_state();
-            volume.check_journal()?;
+            volume.check_journal();
         }
         if from < end {
             let look = self.reader.look(from, end)?;
@@ -228,14 +228,20 @@ impl Volume {
     }
 
     /// Has it written anew where tombstones have rotted, as long as its index knows what they said: the next start would not.
-    fn check_journal(&self) -> io::Result<()> {
-        // Of one that was written anew meanwhile the journal is gone.
-        if self.has_journal_rotted(LOOKS)? && !self.retired.load(Ordering::Acquire) {
-            self.damaged.store(true, Ordering::Relaxed);
-            self.shared.meters.corrupt.increment(1);
-            tracing::error!(volume = %self.id, "the journal of its deletions is damaged");
+    fn check_journal(&self) {
+        match self.has_journal_rotted(LOOKS) {
+            // Of one that was written anew meanwhile the journal is gone.
+            Ok(true) if !self.retired.load(Ordering::Acquire) => {
+                self.damaged.store(true, Ordering::Relaxed);
+                self.shared.meters.corrupt.increment(1);
+                tracing::error!(volume = %self.id, "the journal of its deletions is damaged");
+            }
+            Ok(_) => {}
+            // Its needles are read all the same.
+            Err(error) => {
+                tracing::error!(volume = %self.id, %error, "the journal of its deletions can't be opened")
+            }
         }
-        Ok(())
     }
 
     /// What is deleted is missed by nobody.

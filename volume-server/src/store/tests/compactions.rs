@@ -210,27 +210,30 @@ async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
     is_whole_from(&store, 23).await;
 }
 
-/// A bit flips in the journal, in its first tombstone or its last.
-fn spoil_journal(dir: &Path, is_last: bool) {
+/// Bytes of the journal of [`prepared`]: of the record in front of its one batch, of its first tombstone, and of its last.
+const MARKER: usize = 8;
+const FIRST_TOMBSTONE: usize = 40;
+const LAST_TOMBSTONE: usize = 330;
+
+fn spoil_journal(dir: &Path, at: usize) {
     let path = dir.join("00000007.tombstones");
     let mut bytes = std::fs::read(&path).unwrap();
-    let at = if is_last { bytes.len() - 9 } else { 40 };
     bytes[at] ^= 1;
     std::fs::write(&path, bytes).unwrap();
 }
 
 #[tokio::test]
 async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
-    // A start would take the last for a torn write.
-    for harm in ["first", "last", "unreadable"] {
+    // A start would take each of them for a torn write.
+    for flipped in [Some(MARKER), Some(FIRST_TOMBSTONE), Some(LAST_TOMBSTONE), None] {
         let (dir, disk, store) = on_a_faulty_disk(0).await;
-        match harm {
-            "unreadable" => disk.lose(".tombstones", 64..100),
-            _ => spoil_journal(dir.path(), harm == "last"),
+        match flipped {
+            Some(at) => spoil_journal(dir.path(), at),
+            None => disk.lose(".tombstones", 64..100),
         }
         assert!(!info(&store).damaged);
         super::scrubs::scrub(&store, SMALL);
-        assert!(info(&store).damaged, "{harm}");
+        assert!(info(&store).damaged, "{flipped:?}");
         assert!(compact(&store, SMALL).unwrap() > 0);
         assert!(!info(&store).damaged);
         is_whole_from(&store, 20).await;
@@ -238,30 +241,36 @@ async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
 }
 
 #[tokio::test]
-async fn a_rotten_tombstone_excuses_one_needle_and_only_to_an_index_that_has_seen_everything() {
-    for doubt in ["the index has lost a needle", "the volume is incomplete", "it was opened since"] {
+async fn a_rotten_journal_excuses_no_needle_that_the_index_has_lost() {
+    // The last is the record in front of the second batch.
+    for flipped in [MARKER, FIRST_TOMBSTONE, 11 * 32 + MARKER] {
+        let (dir, store) = prepared().await;
+        assert_eq!(delete(&store, 20..21), 1);
+        spoil_journal(dir.path(), flipped);
+        let volume = store.volume(SMALL).unwrap();
+        volume.forget(&volume.to_delete(&[(NeedleKey(25), Cookie(1))]).unwrap());
+        store.begin_compaction(SMALL).unwrap();
+        assert!(matches!(to_its_end(&store), Err(CompactError::Differs(SMALL))), "byte {flipped}");
+    }
+}
+
+#[tokio::test]
+async fn only_an_index_that_has_seen_everything_stands_in_for_a_rotten_tombstone() {
+    for is_opened_since in [false, true] {
         let (dir, mut store) = prepared().await;
         // So that the first batch is not the last.
         assert_eq!(delete(&store, 20..21), 1);
-        spoil_journal(dir.path(), false);
-        let volume = store.volume(SMALL).unwrap();
-        match doubt {
-            "the index has lost a needle" => {
-                volume.forget(&volume.to_delete(&[(NeedleKey(25), Cookie(1))]).unwrap())
-            }
-            "the volume is incomplete" => volume.mark_incomplete().unwrap(),
-            _ => {
-                drop((volume, store));
-                store = open(dir.path());
-                super::scrubs::scrub(&store, SMALL);
-                assert!(
-                    info(&store).read_only.is_some() && !info(&store).damaged,
-                    "it is for the masters to replace"
-                );
-            }
+        spoil_journal(dir.path(), FIRST_TOMBSTONE);
+        if is_opened_since {
+            drop(store);
+            store = open(dir.path());
+            super::scrubs::scrub(&store, SMALL);
+            assert!(info(&store).read_only.is_some() && !info(&store).damaged, "the masters replace it");
+        } else {
+            store.volume(SMALL).unwrap().mark_incomplete().unwrap();
         }
         store.begin_compaction(SMALL).unwrap();
-        assert!(matches!(to_its_end(&store), Err(CompactError::Differs(SMALL))), "{doubt}");
+        assert!(matches!(to_its_end(&store), Err(CompactError::Tombstones(SMALL))), "{is_opened_since}");
     }
 }
 
