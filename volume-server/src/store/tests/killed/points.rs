@@ -114,7 +114,7 @@ fn a_process_that_is_killed_at_any_crash_point_loses_nothing_acknowledged() {
     let untested: Vec<_> = registered.difference(&hit).collect();
     assert!(untested.is_empty(), "no process comes to {untested:#?}: see to that in killed/life.rs");
     // The write of `atomic_publish` is in a closure, which does not know who has called that.
-    let is_unknown = |point: &&Point| !point.starts_with("common/src/disk/publish.rs:");
+    let is_unknown = |point: &&Point| !point.starts_with("crates/common/src/disk/publish.rs:");
     let unknown: Vec<_> = hit.difference(&registered).filter(is_unknown).collect();
     assert!(unknown.is_empty(), "{unknown:#?} change the disk by a call that the register does not know");
     println!("{kills} processes were killed at {} crash points", hit.len());

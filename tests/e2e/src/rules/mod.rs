@@ -7,17 +7,14 @@ mod text;
 
 use std::path::{Path, PathBuf};
 
-/// The root of the workspace.
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie in the workspace").to_owned()
-}
+use crate::harness::root;
 
 /// All files of the tree but what is built, fetched or stored, with paths relative to the root.
 fn files() -> Vec<PathBuf> {
-    const LEFT_OUT: &[&str] = &["target", ".git", ".cache", "data"];
+    const LEFT_OUT: &[&str] = &["target", ".git", ".cache", "data", "cluster"];
     let root = root();
     let mut found = Vec::new();
-    let mut open = vec![root.clone()];
+    let mut open = vec![root.to_owned()];
     while let Some(dir) = open.pop() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();

@@ -11,7 +11,7 @@ use crate::harness::{Ran, Server, Start, hay};
 /// A copy of the volumes in the newest format. `volume-server/src/store/tests/fixtures.rs` says what they hold.
 fn volumes() -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/volumes-2");
+    let kept = crate::harness::root().join("tests/fixtures/volumes-2");
     for entry in fs::read_dir(kept).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), copy.path().join(entry.file_name())).unwrap();

@@ -13,7 +13,7 @@ fn rules_no_file_has_more_than_600_lines_without_its_tests() {
         let lines =
             if source.tests_only { source.text.lines().count() / 2 } else { source.code().lines().count() };
         // A list is read by looking something up in it.
-        let is_list = source.path == Path::new("common/src/limits.rs");
+        let is_list = source.path == Path::new("crates/common/src/limits.rs");
         (lines > LINES_MAX && !is_list).then(|| format!("{}: {lines}", source.path.display()))
     });
     none(long.collect(), "files that are too long");
@@ -21,7 +21,7 @@ fn rules_no_file_has_more_than_600_lines_without_its_tests() {
 
 #[test]
 fn rules_every_crate_keeps_the_lints_of_the_workspace() {
-    let manifests = files().into_iter().filter(|p| p.iter().count() == 2 && p.ends_with("Cargo.toml"));
+    let manifests = files().into_iter().filter(|p| p.iter().count() > 1 && p.ends_with("Cargo.toml"));
     let without = manifests.filter(|p| !read(p).contains("[lints]\nworkspace = true"));
     none(without.map(|p| p.display().to_string()).collect(), "crates without `[lints] workspace = true`");
 }
@@ -53,9 +53,9 @@ fn rules_unsafe_stands_nowhere_without_leave() {
     // A file that needs it says so with `#[expect(unsafe_code, reason = …)]`, and is named here.
     const ALLOWED: &[&str] = &[
         "cli/src/allocator.rs",
-        "common/src/checksum/folded.rs",
-        "kv/src/leveldb/ffi.rs",
-        "simulation/src/entropy.rs",
+        "crates/common/src/checksum/folded.rs",
+        "crates/kv/src/leveldb/ffi.rs",
+        "tests/simulation/src/entropy.rs",
     ];
     let mut found = Vec::new();
     for Source { path, text, .. } in sources() {
@@ -78,12 +78,12 @@ fn rules_unsafe_stands_nowhere_without_leave() {
 #[test]
 fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
     // What runs in the simulation must have no thread of its own there: `common::work` decides it.
-    const SIMULATED: &[&str] = &["consensus", "master", "volume-server", "client"];
+    const SIMULATED: &[&str] = &["crates/consensus", "master", "volume-server", "crates/client"];
     // The appender asks the disk itself. Snapshots are files of the machine's own and are not simulated.
     const ALLOWED: &[&str] = &[
         "volume-server/src/store/appender.rs",
-        "consensus/src/transfer/receive.rs",
-        "consensus/src/transfer/send.rs",
+        "crates/consensus/src/transfer/receive.rs",
+        "crates/consensus/src/transfer/send.rs",
     ];
     let mut found = Vec::new();
     for source in sources() {
@@ -108,11 +108,11 @@ fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
 #[test]
 fn rules_wire_types_stop_at_grpc_modules() {
     const SERVICES: &[&str] =
-        &["master", "volume-server", "filer", "gateway", "consensus", "needle", "common"];
+        &["master", "volume-server", "filer", "gateway", "crates/consensus", "crates/needle", "crates/common"];
     let mut found = Vec::new();
     for source in sources() {
         let path = &source.path;
-        let of_service = path.iter().next().is_some_and(|first| SERVICES.iter().any(|s| first == *s));
+        let of_service = SERVICES.iter().any(|service| source.is_below(service));
         let grpc = path.iter().any(|part| part.to_string_lossy().starts_with("grpc"));
         if !of_service || grpc {
             continue;
@@ -129,7 +129,7 @@ fn rules_wire_types_stop_at_grpc_modules() {
 
 #[test]
 fn rules_limits_stand_in_one_file_with_their_units() {
-    let path = Path::new("common/src/limits.rs");
+    let path = Path::new("crates/common/src/limits.rs");
     let text = read(path);
     let mut before = "";
     let mut bare = Vec::new();
@@ -144,7 +144,7 @@ fn rules_limits_stand_in_one_file_with_their_units() {
     let mut elsewhere = Vec::new();
     for source in sources() {
         let path = &source.path;
-        if path == Path::new("common/src/limits.rs") || source.is_below("tests") {
+        if path == Path::new("crates/common/src/limits.rs") || source.is_below("tests/e2e") {
             continue;
         }
         for line in source.code().lines() {
@@ -163,12 +163,12 @@ fn rules_limits_stand_in_one_file_with_their_units() {
 #[test]
 fn rules_time_and_randomness_are_passed_in() {
     // Clippy denies the calls; this finds the exceptions from it.
-    const ENTRIES: &[&str] = &["common/src/clock.rs", "common/src/random.rs"];
+    const ENTRIES: &[&str] = &["crates/common/src/clock.rs", "crates/common/src/random.rs"];
     let mut found = Vec::new();
     for source in sources() {
         let (path, code) = (&source.path, source.code());
         let ambient = ["Instant::now()", "SystemTime::now()", "rand::rng()", "rand::random("];
-        let allowed = ENTRIES.iter().any(|entry| path == Path::new(entry)) || source.is_below("tests");
+        let allowed = ENTRIES.iter().any(|entry| path == Path::new(entry)) || source.is_below("tests/e2e");
         if !allowed && ambient.iter().any(|word| code.contains(word)) {
             found.push(path.display().to_string());
         }

@@ -1,12 +1,11 @@
 //! What the documents have a reader type, typed: each line of a page's shell blocks in one shell, beside a server that was just started.
 
 use std::fmt::Write;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::harness::{Server, Start, hay_binary};
+use crate::harness::{Server, Start, hay_binary, root};
 
 /// Ends what a line has written.
 const MARK: &str = "-- line";
@@ -66,10 +65,6 @@ fn blocks_of_readme(headings: &[&str]) -> Vec<String> {
     }
     assert!(found.len() >= headings.len(), "README.md has no blocks below {headings:?}");
     found
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
 /// A reader in the directory in which `make run` was started, with a shell of his own.

@@ -14,6 +14,7 @@ mod server;
 mod trees;
 mod wait;
 
+use std::path::Path;
 use std::time::Duration;
 
 pub use api::{Answer, Api, encode_path};
@@ -28,6 +29,11 @@ pub use raw::{Raw, RawAnswer};
 pub use server::{Server, Start, shared_server};
 pub use trees::{compare_trees, regular_files, same_bytes};
 pub use wait::{Stopwatch, eventually, eventually_async, grows};
+
+/// The root of the workspace.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/e2e")
+}
 
 /// What the machine can bear at once: clusters of many processes that mostly wait.
 const CLUSTERS_AT_ONCE: u32 = 2;

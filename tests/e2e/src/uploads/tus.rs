@@ -1,6 +1,5 @@
 //! tus 1.0 with its extensions, by hand and by a public client.
 
-use std::path::Path;
 use std::process::Command;
 
 use base64::Engine;
@@ -169,7 +168,7 @@ async fn uploads_by_tus_of_very_many_small_parts_can_be_read() {
 #[tokio::test]
 async fn uploads_by_a_public_client_of_tus_come_whole() {
     let server = shared_server();
-    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.cache/tus/bin/python");
+    let python = crate::harness::root().join(".cache/tus/bin/python");
     assert!(python.exists(), "`scripts/setup.sh tests` installs what is missing: {}", python.display());
     let dir = tempfile::tempdir().unwrap();
     let (file, pattern) = (dir.path().join("file"), Pattern::new(seed(), 10 * MIB as u64 + 1));
