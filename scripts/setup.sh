@@ -1,46 +1,51 @@
 #!/bin/sh
-# What a build needs and a fresh Debian 12 lacks: system packages, and RocksDB's static library in a cache outside
-# `target`. Safe to run again: does nothing when all is there. `setup.sh tests` adds what only tests need.
+# Installs what a build needs on a fresh Debian 12: system packages, and RocksDB's static library in a cache
+# outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
+# It does nothing if everything is present.
 set -eu
 cd "$(dirname "$0")/.."
+mode=${1:-build}
 
-packages="g++ cmake libclang-dev"
-# Tests of a full disk make a small file system of their own; those of the metadata in PostgreSQL start one; those of the page for uploads a
-# browser; those of what is days old a clock that is wrong; and what the README has its readers type needs curl.
-[ "${1:-}" != tests ] || packages="$packages curl e2fsprogs mount postgresql python3-venv chromium chromium-driver libfaketime"
-
-missing=""
-command -v g++ >/dev/null 2>&1 || missing="g++"
-# LevelDB is built by it, as a part of the ordinary build.
-command -v cmake >/dev/null 2>&1 || missing="$missing cmake"
-# bindgen needs libclang with its headers; the library alone is not enough.
-ls /usr/lib/llvm-*/lib/libclang*.so* >/dev/null 2>&1 && ls -d /usr/lib/llvm-*/lib/clang/*/include >/dev/null 2>&1 \
-    || missing="$missing libclang-dev"
-if [ "${1:-}" = tests ]; then
-    command -v curl >/dev/null 2>&1 || missing="$missing curl"
-    command -v mkfs.ext4 >/dev/null 2>&1 || [ -x /sbin/mkfs.ext4 ] || missing="$missing e2fsprogs"
-    command -v mount >/dev/null 2>&1 || missing="$missing mount"
-    ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || missing="$missing postgresql"
-    python3 -c 'import venv, ensurepip' 2>/dev/null || missing="$missing python3-venv"
-    command -v chromium >/dev/null 2>&1 || missing="$missing chromium"
-    command -v chromedriver >/dev/null 2>&1 || missing="$missing chromium-driver"
-    ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || missing="$missing libfaketime"
+packages=""
+# need PACKAGE COMMAND...: installs PACKAGE unless COMMAND succeeds.
+need() {
+    package=$1
+    shift
+    "$@" >/dev/null 2>&1 || packages="$packages $package"
+}
+need g++ command -v g++
+# LevelDB is built with cmake.
+need cmake command -v cmake
+# bindgen needs libclang and its headers.
+need libclang-dev ls -d /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/llvm-*/lib/clang/*/include
+if [ "$mode" = tests ]; then
+    need curl command -v curl
+    need shellcheck command -v shellcheck
+    # Tests of a full disk create a small file system.
+    need e2fsprogs test -x /sbin/mkfs.ext4
+    need mount command -v mount
+    need postgresql ls /usr/lib/postgresql/*/bin/initdb
+    need python3-venv python3 -c 'import venv, ensurepip'
+    need chromium command -v chromium
+    need chromium-driver command -v chromedriver
+    # Tests of old data run servers with a shifted clock.
+    need libfaketime ls /usr/lib/*/faketime/libfaketimeMT.so.1
 fi
-if [ -n "$missing" ]; then
-    install="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends $packages"
-    case "$missing" in
+if [ -n "$packages" ]; then
+    install="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends$packages"
+    case "$packages" in
     *postgresql*)
-        # The package would make a database of its own and start it. The tests want only the programs.
+        # The package would create and start a database. The tests need only its programs.
         common=/etc/postgresql-common
         install="mkdir -p $common && { [ -e $common/createcluster.conf ] || echo create_main_cluster = false >$common/createcluster.conf; } && $install -o Dpkg::Options::=--force-confold"
         ;;
     esac
     if [ "$(id -u)" != 0 ]; then
-        echo "Missing:$missing. Install them with:" >&2
+        echo "Missing packages:$packages. Install them with:" >&2
         echo "    sudo sh -c '$install'" >&2
         exit 1
     fi
-    echo "Installing system packages:$missing"
+    echo "Installing system packages:$packages"
     log=$(mktemp)
     sh -c "$install" >"$log" 2>&1 || { cat "$log" >&2; rm -f "$log"; exit 1; }
     rm -f "$log"
@@ -52,7 +57,7 @@ version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p;}' C
 [ -n "$version" ] || { echo "Cargo.lock names no librocksdb-sys: the checkout is damaged" >&2; exit 1; }
 compiler=$(g++ -dumpfullversion)-$(uname -m)
 cache="${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}/rocksdb-$version-g++$compiler"
-# One builds, the others wait for it and find the library there. The lock goes with the process.
+# One process builds the library while the others wait. The lock is released when the process exits.
 if [ ! -f "$cache/librocksdb.a" ]; then
     mkdir -p "$(dirname "$cache")"
     exec 9>"$cache.lock"
@@ -67,8 +72,8 @@ if [ ! -f "$cache/librocksdb.a" ]; then
     mkdir -p "$cache.build"
     cp -R "$source" "$cache.build/source"
     chmod -R u+w "$cache.build/source"
-    # The crate compiles its list of files one by one, and two thirds of that time goes into reading the same headers. In
-    # sixteen groups, as RocksDB's own `make unity` does with all of them at once, it takes a third.
+    # Two thirds of the compile time go into parsing the same headers for each file. A unity build in sixteen
+    # groups avoids that.
     (
         cd "$cache.build/source"
         mkdir rocksdb/groups
@@ -79,12 +84,12 @@ if [ ! -f "$cache/librocksdb.a" ]; then
     )
     cp Cargo.lock "$cache.build/source/Cargo.lock"
     # The optimisation that RocksDB's own build takes, and no debug information.
-    ROCKSDB_COMPILE=1 CARGO_PROFILE_RELEASE_OPT_LEVEL=2 cargo build --release --manifest-path "$cache.build/source/Cargo.toml" \
+    ROCKSDB_COMPILE=1 CARGO_PROFILE_RELEASE_OPT_LEVEL=2 cargo build --quiet --release --manifest-path "$cache.build/source/Cargo.toml" \
         --no-default-features --features bindgen-runtime,lz4,zstd --target-dir "$cache.build" 9>&-
     built=$(find "$cache.build/release/build" -name librocksdb.a | head -n 1)
     [ -n "$built" ] || { echo "the build left no librocksdb.a in $cache.build" >&2; exit 1; }
     mkdir -p "$cache"
-    # Whole or not there, whenever this ends.
+    # The rename is atomic, so an interrupted build leaves no partial library.
     cp "$built" "$cache/librocksdb.a.$$"
     mv "$cache/librocksdb.a.$$" "$cache/librocksdb.a"
     rm -rf "$cache.build"
@@ -93,14 +98,25 @@ exec 9>&-
 mkdir -p .cache
 ln -sfn "$cache" .cache/rocksdb
 
-# A public client of tus, which a test has upload a file.
-if [ "${1:-}" = tests ]; then
-    tus=$(dirname "$cache")/tuspy-1.1.0
-    if [ ! -f "$tus/whole" ]; then
-        echo "Installing tuspy, a client of tus, into $tus"
-        python3 -m venv --clear "$tus"
-        "$tus/bin/pip" install --quiet --disable-pip-version-check tuspy==1.1.0
-        touch "$tus/whole"
-    fi
-    ln -sfn "$tus" .cache/tus
+[ "$mode" = tests ] || exit 0
+
+# rust_component COMPONENT SUBCOMMAND
+rust_component() {
+    cargo "$2" --version >/dev/null 2>&1 || rustup component add "$1" \
+        || { echo "cargo $2 is missing: install $1 for this Rust toolchain" >&2; exit 1; }
+}
+rust_component clippy clippy
+rust_component rustfmt fmt
+
+# tuspy is a public tus client that a test uploads with. ruff lints the Python files.
+set -- tuspy==1.1.0 ruff==0.17.8
+python=$(dirname "$cache")/python-$(echo "$@" | sha256sum | cut -c1-12)
+exec 9>"$python.lock"
+flock 9
+if [ ! -f "$python/complete" ]; then
+    echo "Installing $* into $python"
+    python3 -m venv --clear "$python"
+    "$python/bin/pip" install --quiet --disable-pip-version-check "$@"
+    touch "$python/complete"
 fi
+ln -sfn "$python" .cache/python

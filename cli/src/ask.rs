@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use crate::stop::Stop;
+use hay_command::Stop;
 
 /// Asks `question`, unless `yes` was said beforehand. Any answer but yes ends the command, which says `declined`: that nothing was done.
 ///

@@ -1,29 +1,22 @@
-//! The `hay` binary: every server role, the file and admin commands (through the gateway), and `hay bench`.
+//! The `hay` command line: flags, and the file, administration and offline commands.
 //!
-//! Raw flags ([`flags`]) become a resolved configuration ([`config`]), which an action runs on. Actions return
-//! an exit code or a [`stop::Stop`]; nothing else ends the process.
+//! `flags` parses the arguments, and `run` calls the command. A command returns an exit code or an error; nothing
+//! else ends the process. Servers are started by `hay-server`, and benchmarks by `hay-bench`.
 
 mod admin;
-mod allocator;
-mod api;
 mod ask;
-mod bench;
-mod config;
 mod files;
 mod flags;
+mod limits;
 mod offline;
-mod output;
-mod remote;
-mod roles;
 mod run;
-mod server;
-mod stop;
-mod units;
+#[cfg(test)]
+mod tests;
 
 use std::process::ExitCode;
 
 /// Parses the command line, runs the command, and says how it went.
 pub fn main() -> ExitCode {
-    allocator::tune();
+    hay_server::allocator::tune();
     run::main()
 }

@@ -1,7 +1,7 @@
-//! The `hay` binary: a thin start around [`hay_cli::main`].
+//! The `hay` binary.
 //!
-//! The system's allocator, on purpose: with mimalloc the server held two to four times the memory for the same work
-//! (docs/benchmarks.md), and no operation was faster. [`hay_cli::main`] sets it up.
+//! It uses the system allocator on purpose: with mimalloc, the server used two to four times as much memory for
+//! the same work and was no faster.
 
 use std::process::ExitCode;
 

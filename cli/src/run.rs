@@ -2,44 +2,27 @@
 
 use std::ffi::OsString;
 use std::future::Future;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
+use hay_bench::flags::{BenchArgs, BenchPart};
+use hay_command::{Context, Exit, Output, Stop};
 use hay_common::charging::Charging;
-use hay_common::clock::{SharedClock, SystemClock};
+use hay_common::clock::SystemClock;
 use hay_common::random::{SharedRandom, SystemRandom};
+use hay_http_client::config::{self, Sources, Token};
+use hay_http_client::{Client, NewKey};
+use hay_server::roles::SettingsError;
+use hay_server::{roles, standalone};
 
 use crate::admin::MemberKind;
-use crate::api::{Bandwidth, Client, NewKey};
-use crate::config::{self, Sources, Token};
 use crate::flags::{
-    AuditCommand, BenchArgs, BenchPart, Cli, ClusterCommand, Command, EncryptionCommand, FilerCommand,
-    Global, KeyCommand, ShareCommand, TenantCommand, UploadCommand, UsageArgs, UsageCommand, VolumeCommand,
-    trimmed,
+    AuditCommand, Cli, ClusterCommand, Command, EncryptionCommand, FilerCommand, Global, KeyCommand,
+    ShareCommand, TenantCommand, UploadCommand, UsageArgs, UsageCommand, VolumeCommand, trimmed,
 };
-use crate::output::Output;
-use crate::roles::SettingsError;
-use crate::stop::{Exit, Stop};
-use crate::{admin, bench, files, offline, roles, server};
-
-/// What every action is handed.
-pub struct Context {
-    /// The server.
-    pub client: Client,
-    /// stdout and stderr.
-    pub out: Output,
-    /// Time.
-    pub clock: SharedClock,
-}
-
-impl Context {
-    /// The same, whose files come and go no faster than so many bytes a second together.
-    pub fn limited(self, bytes_per_s: Option<u64>) -> Self {
-        let bandwidth = bytes_per_s.map(|bytes_per_s| Bandwidth::new(bytes_per_s, self.clock.clone()));
-        Self { client: self.client.limited(bandwidth), ..self }
-    }
-}
+use crate::{admin, files, offline};
 
 /// Runs the process's own command line.
 pub fn main() -> ExitCode {
@@ -89,7 +72,7 @@ fn report(out: Output, stop: &Stop) {
 fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
     let global = cli.global;
     match cli.command {
-        Command::Server(args) => role(server::run(args)),
+        Command::Server(args) => role(standalone::run(args)),
         Command::Master(args) => role(roles::run_master(args)),
         Command::VolumeServer(args) => role(roles::run_volume_server(args)),
         Command::Filer(FilerCommand::Run(args)) => role(roles::run_filer(*args)),
@@ -107,6 +90,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
         Command::Filer(FilerCommand::SharedContent(args)) => offline::shared_content(&args, out),
         Command::Gateway(args) => role(roles::run_gateway(args)),
         Command::Completions(args) => completions(args.shell),
+        Command::ManPages { dir } => man_pages(&dir),
         Command::Openapi => {
             std::io::Write::write_all(&mut std::io::stdout().lock(), hay_gateway::openapi().as_bytes())?;
             Ok(Exit::Ok)
@@ -114,27 +98,27 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
         Command::Inspect(args) => offline::inspect(&args, out),
         Command::Fsck(args) if args.cluster => block_on(admin::fsck_cluster(args, context(&global, out)?)),
         Command::Fsck(args) => offline::fsck(&args, out, &SystemClock::shared()),
-        Command::BenchFloor(args) => bench::run_floor(args, SystemClock::shared()),
+        Command::BenchFloor(args) => hay_bench::run_floor(args, SystemClock::shared()),
         Command::Wait(args) => {
             let sources = sources(&global);
             block_on(admin::wait(args, sources, random()?, out, SystemClock::shared()))
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Store(args)), .. }) => {
-            bench::run_store(&args, out, &SystemClock::shared(), &random()?)
+            hay_bench::run_store(&args, out, &SystemClock::shared(), &random()?)
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Paths(args)), .. }) => {
-            bench::run_paths(&args, out, &SystemClock::shared(), &random()?)
+            hay_bench::run_paths(&args, out, &SystemClock::shared(), &random()?)
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Auth(args)), .. }) => {
-            bench::run_auth(&args, out, &SystemClock::shared(), &random()?)
+            hay_bench::run_auth(&args, out, &SystemClock::shared(), &random()?)
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Sharing(args)), .. }) => {
-            bench::run_sharing(&args, &context(&global, out)?)
+            hay_bench::run_sharing(&args, &context(&global, out)?)
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Large(args)), .. }) => {
-            bench::run_large(&args, &context(&global, out)?)
+            hay_bench::run_large(&args, &context(&global, out)?)
         }
-        Command::Bench(args) => bench::run(args, context(&global, out)?),
+        Command::Bench(args) => hay_bench::run(args, context(&global, out)?),
         Command::Put(args) => block_on(files::put(args, context(&global, out)?)),
         Command::Upload(command) => upload(command, context(&global, out)?),
         Command::Get(args) => block_on(files::get(args, context(&global, out)?)),
@@ -296,6 +280,13 @@ fn completions(shell: clap_complete::Shell) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
+fn man_pages(dir: &Path) -> Result<Exit, Stop> {
+    let written =
+        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(trimmed(Cli::command()), dir));
+    written.map_err(|error| Stop::local(format!("cannot write man pages to {}: {error}", dir.display())))?;
+    Ok(Exit::Ok)
+}
+
 fn random() -> Result<SharedRandom, Stop> {
     SystemRandom::shared().map_err(|error| Stop::local(format!("the system gives no randomness: {error}")))
 }
@@ -309,7 +300,7 @@ fn sources(global: &Global) -> Sources {
 }
 
 fn context(global: &Global, out: Output) -> Result<Context, Stop> {
-    let target = config::resolve(&sources(global), std::path::Path::new("."))?;
+    let target = config::resolve(&sources(global), Path::new("."))?;
     for server in target.servers.iter().filter(|server| config::is_exposed(server)) {
         out.note(format_args!("hay: warning: the token goes to {server} without TLS"));
     }

@@ -8,10 +8,9 @@ use std::collections::HashMap;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hay_namespace::schema::keys::Key;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-
-use crate::schema::keys::Key;
 
 /// Rows as somebody saw them; `None` where there was none.
 pub(crate) type Seen = Vec<(Key, Option<Vec<u8>>)>;

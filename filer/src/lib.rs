@@ -1,17 +1,16 @@
 //! The filer: path index, manifests, contents and references, as a state machine behind a replicated log.
 //!
-//! `namespace` decides (pure), `schema` is what is kept, `store` keeps it in RocksDB and the like, `postgres` in a database that filers
-//! share, `server` runs it, `grpc` speaks the wire's messages.
+//! The state machine itself is the `hay-namespace` crate. `store` keeps its rows in an embedded engine, and
+//! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its messages.
 
 mod awaited;
 mod grpc;
-pub mod namespace;
+mod limits;
 pub mod postgres;
-pub mod schema;
 pub mod server;
 pub mod store;
 
-pub use namespace::command::{Bootstrapped, TokenHash};
+pub use hay_namespace::command::{Bootstrapped, TokenHash};
 pub use postgres::{Address as PostgresAddress, AddressError as PostgresAddressError};
 pub use postgres::{SharedContent, Steps as SharedContentSteps};
 pub use server::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, StartError};

@@ -8,11 +8,11 @@
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::TOKEN_BYTES_MAX;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use sha2::{Digest, Sha256};
 
+use crate::limits::TOKEN_BYTES_MAX;
 use crate::oidc::Issuers;
 use crate::tokens::Tokens;
 

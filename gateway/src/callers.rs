@@ -5,11 +5,11 @@ use std::collections::HashMap;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::CALLERS_KNOWN_MAX;
 use parking_lot::Mutex;
 
 use crate::app::App;
 use crate::auth::Authenticated;
+use crate::limits::CALLERS_KNOWN_MAX;
 use crate::portions::{Shared, Taken};
 
 /// The tenants of keys, by what the filer knows these by.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_common::codec::{Decoder, Encoder, Part, stored_bytes_max};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CHUNK_BYTES_MAX, CODEC_CONTEXTS_MAX, SMALL_BODY_BYTES_MAX};
+use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::Codec;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::config::GatewayConfig;
 use crate::encryption::sealed::sealed_bytes;
 use crate::ingest::chunk::FullChunk;
+use crate::limits::{CODEC_CONTEXTS_MAX, SMALL_BODY_BYTES_MAX};
 use crate::memory::gauge::{BufferGauge, Held};
 use crate::memory::uploads::Lease;
 

@@ -9,12 +9,21 @@ use std::time::Duration;
 use hay_client::{FilerClient, MasterClient, VolumeClient};
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
-use hay_common::limits;
+use hay_common::limits::{
+    CHUNK_BUDGET_BYTES, CHUNK_BUDGET_SMALL_PERCENT, CHUNK_BYTES_MAX, DOWNLOAD_BUDGET_BYTES,
+    FREE_SPACE_RESERVE_BYTES, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, HTTP_REQUESTS_MAX,
+};
 use hay_common::random::SharedRandom;
 use hay_proto::rpc::credential::ClusterKey;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::encryption::MasterKeys;
+use crate::limits::{
+    ASIDE_BYTES_MAX, ASIDE_PAUSE, ASIDE_WORTH_BYTES, ASIDE_WRITES_MAX, BODY_BYTES_PER_S_MIN, BODY_PARK_IDLE,
+    BODY_PRESSURE_BYTES_PER_S, BODY_PRESSURE_IDLE, BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_ROOM_WAIT,
+    CHUNK_BUDGET_CODING_PERCENT, CHUNK_BUDGET_OPEN_PERCENT, HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT,
+    SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX,
+};
 use crate::memory::ledger::{AsideLimits, LedgerLimits};
 use crate::memory::rate::RateLimits;
 use crate::oidc::OidcConfig;
@@ -69,21 +78,21 @@ impl Default for GatewayConfig {
             metrics_open: false,
             allow_plain_beyond_loopback: false,
             oidc: OidcConfig::default(),
-            requests_max: limits::HTTP_REQUESTS_MAX,
-            connections_max: limits::HTTP_CONNECTIONS_MAX,
-            chunk_budget_bytes: limits::CHUNK_BUDGET_BYTES,
+            requests_max: HTTP_REQUESTS_MAX,
+            connections_max: HTTP_CONNECTIONS_MAX,
+            chunk_budget_bytes: CHUNK_BUDGET_BYTES,
             compress: true,
             masters: None,
             aside_dir: None,
-            aside_bytes_max: limits::ASIDE_BYTES_MAX,
-            free_space_reserve_bytes: limits::FREE_SPACE_RESERVE_BYTES,
-            download_budget_bytes: limits::DOWNLOAD_BUDGET_BYTES,
-            body_bytes_per_s_min: limits::BODY_BYTES_PER_S_MIN,
-            body_rate_window: limits::BODY_RATE_WINDOW,
-            bodies_max: limits::HTTP_BODIES_MAX,
-            header_timeout: limits::HTTP_HEADER_TIMEOUT,
-            idle_timeout: limits::HTTP_IDLE_TIMEOUT,
-            shutdown_grace: limits::SHUTDOWN_GRACE,
+            aside_bytes_max: ASIDE_BYTES_MAX,
+            free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
+            download_budget_bytes: DOWNLOAD_BUDGET_BYTES,
+            body_bytes_per_s_min: BODY_BYTES_PER_S_MIN,
+            body_rate_window: BODY_RATE_WINDOW,
+            bodies_max: HTTP_BODIES_MAX,
+            header_timeout: HTTP_HEADER_TIMEOUT,
+            idle_timeout: HTTP_IDLE_TIMEOUT,
+            shutdown_grace: SHUTDOWN_GRACE,
         }
     }
 }
@@ -95,18 +104,14 @@ impl GatewayConfig {
 
     pub(crate) fn pressure(&self) -> RateLimits {
         RateLimits {
-            bytes_per_s_min: limits::BODY_PRESSURE_BYTES_PER_S,
-            window: limits::BODY_PRESSURE_WINDOW.min(self.body_rate_window),
+            bytes_per_s_min: BODY_PRESSURE_BYTES_PER_S,
+            window: BODY_PRESSURE_WINDOW.min(self.body_rate_window),
         }
     }
 
     /// For chunks that are being coded.
     pub(crate) fn coding_bytes(&self) -> usize {
-        if self.compress || self.masters.is_some() {
-            self.share(limits::CHUNK_BUDGET_CODING_PERCENT)
-        } else {
-            0
-        }
+        if self.compress || self.masters.is_some() { self.share(CHUNK_BUDGET_CODING_PERCENT) } else { 0 }
     }
 
     fn share(&self, percent: usize) -> usize {
@@ -114,25 +119,25 @@ impl GatewayConfig {
     }
 
     pub(crate) fn ledger(&self) -> LedgerLimits {
-        let small_bytes = self.share(limits::CHUNK_BUDGET_SMALL_PERCENT);
-        let open_bytes = self.share(limits::CHUNK_BUDGET_OPEN_PERCENT);
+        let small_bytes = self.share(CHUNK_BUDGET_SMALL_PERCENT);
+        let open_bytes = self.share(CHUNK_BUDGET_OPEN_PERCENT);
         let taken = small_bytes + open_bytes + self.coding_bytes();
-        let slots = self.chunk_budget_bytes.saturating_sub(taken) / limits::CHUNK_BYTES_MAX;
+        let slots = self.chunk_budget_bytes.saturating_sub(taken) / CHUNK_BYTES_MAX;
         LedgerLimits {
             small_bytes,
-            small_each: limits::SMALL_BODY_BYTES_MAX,
+            small_each: SMALL_BODY_BYTES_MAX,
             open_bytes,
             // Without a slot, half-received chunks could wait for each other.
             slots: slots.max(1),
-            park_idle: limits::BODY_PARK_IDLE,
-            pressure_idle: limits::BODY_PRESSURE_IDLE.min(self.body_rate_window),
-            wait_max: limits::BODY_ROOM_WAIT,
+            park_idle: BODY_PARK_IDLE,
+            pressure_idle: BODY_PRESSURE_IDLE.min(self.body_rate_window),
+            wait_max: BODY_ROOM_WAIT,
             aside: AsideLimits {
                 bytes: self.aside_bytes_max,
-                at_once: limits::ASIDE_WRITES_MAX,
-                worth: limits::ASIDE_WORTH_BYTES,
-                each: limits::CHUNK_BYTES_MAX,
-                pause: limits::ASIDE_PAUSE,
+                at_once: ASIDE_WRITES_MAX,
+                worth: ASIDE_WORTH_BYTES,
+                each: CHUNK_BYTES_MAX,
+                pause: ASIDE_PAUSE,
             },
         }
     }

@@ -8,9 +8,7 @@ use std::sync::Arc;
 use futures::stream;
 use hay_client::filer::{ChangeKind, Changes, ChangesPage, Since, TreeChange};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{
-    BODY_RATE_WINDOW, CHANGES_PAGE_DEFAULT, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MAX,
-};
+use hay_common::limits::CHANGES_PAGE_DEFAULT;
 use hay_proto::api::v1;
 use hay_proto::api::v1::changes_server::{Changes as Service, ChangesServer};
 use hay_proto::rpc::{BoxStream, to_status};
@@ -22,6 +20,7 @@ use tonic::{Request, Response, Status};
 
 use crate::app::App;
 use crate::auth::Authenticated;
+use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MAX};
 use crate::reply::{Reply, ReplyBody};
 use crate::request::conditions::entity_tag;
 use crate::request::path::TreePath;

@@ -17,6 +17,7 @@ mod encryption;
 mod faults;
 mod grpc;
 mod ingest;
+mod limits;
 mod memory;
 mod meters;
 mod oidc;

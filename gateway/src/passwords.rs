@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::{SHARE_PASSWORD_BYTES_MAX, SHARE_PASSWORDS_AT_ONCE, SHARE_PASSWORDS_WAITING_MAX};
+use hay_common::limits::SHARE_PASSWORD_BYTES_MAX;
 use ring::pbkdf2;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use crate::app::App;
+use crate::limits::{SHARE_PASSWORDS_AT_ONCE, SHARE_PASSWORDS_WAITING_MAX};
 use crate::portions::Portions;
 
 /// Rounds of PBKDF2 with HMAC-SHA-256, as OWASP advises. With another number no password fits any more.

@@ -3,10 +3,11 @@
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{PROPOSAL_COMMANDS_MAX, STATUS_VOLUMES_MAX, VOLUMES_ADOPTED_AT_ONCE};
+use hay_common::limits::PROPOSAL_COMMANDS_MAX;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
+use crate::limits::{STATUS_VOLUMES_MAX, VOLUMES_ADOPTED_AT_ONCE};
 use crate::plan::{Adoption, AdoptionPlan, View, adoptions, merges, pass_over};
 use crate::state::{Command, Refusal};
 

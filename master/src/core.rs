@@ -6,9 +6,7 @@ use std::sync::{Arc, Weak};
 use futures::future::BoxFuture;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Epoch, VolumeId};
-use hay_common::limits::{
-    LEASE_GRANT_WAIT, RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX, WRITE_LEASE_TTL,
-};
+use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{Durability, LeasedVolume};
 use hay_consensus::{Group, GroupConfig, GroupDeps};
 use hay_proto::rpc::credential::ClusterKey;
@@ -21,6 +19,7 @@ use crate::config::{MasterConfig, MasterDeps, MasterNetwork};
 use crate::duties;
 use crate::error::{ChangeError, LeaseError, MapError, RepairError, StartError};
 use crate::info::{MapPage, MemberInfo, VolumeInfo, WriteLease};
+use crate::limits::{LEASE_GRANT_WAIT, WRITE_LEASE_TTL};
 use crate::live::{Live, VolumeReport};
 use crate::machine::{Machine, SharedState};
 use crate::plan::{

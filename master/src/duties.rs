@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hay_common::ids::VolumeId;
-use hay_common::limits::{HEARTBEAT_EVERY, HEARTBEAT_GONE, SURVEY_EVERY};
+use hay_common::limits::{HEARTBEAT_EVERY, HEARTBEAT_GONE};
 
 use crate::core::MasterCore;
+use crate::limits::SURVEY_EVERY;
 use crate::mixed::Tended;
 use crate::plan::{decide, even_out};
 use crate::state::{Command, Outcome};

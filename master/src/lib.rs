@@ -14,6 +14,7 @@ mod grpc;
 mod heartbeat;
 mod holdings;
 mod info;
+mod limits;
 pub mod live;
 mod machine;
 mod mixed;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hay_common::ids::{Epoch, VolumeId};
-use hay_common::limits::{COPIES_EVENED_AFTER, PROPOSAL_COMMANDS_MAX, SURVEY_VOLUMES_AT_ONCE};
+use hay_common::limits::PROPOSAL_COMMANDS_MAX;
 
 use crate::core::MasterCore;
 use crate::error::{ChangeError, RepairError};
+use crate::limits::{COPIES_EVENED_AFTER, SURVEY_VOLUMES_AT_ONCE};
 use crate::plan::{Cancelled, Held, Mixed, Repair, even_out, lose, mixed, repair};
 use crate::state::{Command, Refusal};
 

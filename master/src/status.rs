@@ -1,7 +1,7 @@
 //! How the cluster is, as one master knows it.
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::{HEARTBEAT_GONE, STATUS_VOLUMES_MAX, SURVEY_VOLUMES_AT_ONCE};
+use hay_common::limits::HEARTBEAT_GONE;
 use hay_common::model::VolumeState;
 use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
@@ -9,6 +9,7 @@ use parking_lot::MutexGuard;
 use crate::core::MasterCore;
 use crate::error::describe;
 use crate::info::{ClusterStatus, NodeInfo};
+use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_VOLUMES_AT_ONCE};
 use crate::live::Live;
 use crate::plan::{
     Excluded, Lacking, Strays, Survey, View, awaited, excluded, gone, select, shortage, strays, survey,
@@ -307,11 +308,12 @@ fn left_over(view: &View<'_>, strays: &Strays) -> String {
 mod tests {
     use std::time::Duration;
 
+    use hay_common::ids::MemberId;
+    use hay_consensus::{GroupCounters, GroupMember};
+
     use super::*;
     use crate::plan::Policy;
     use crate::state::Node;
-    use hay_common::ids::MemberId;
-    use hay_consensus::{GroupCounters, GroupMember};
 
     /// Member 1 of three, which heard of the others so long ago.
     fn group(leader: Option<u64>, heard: [Option<u64>; 2]) -> GroupStatus {

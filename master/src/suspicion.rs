@@ -10,7 +10,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use hay_common::ids::NodeId;
-use hay_common::limits::{NODE_SUSPECTED, NODE_SUSPECTED_MAX};
+use hay_common::limits::NODE_SUSPECTED;
+
+use crate::limits::NODE_SUSPECTED_MAX;
 
 /// Who says of whom that it failed as a replica, and until when that counts.
 #[derive(Debug, Default)]

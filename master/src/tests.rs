@@ -13,7 +13,7 @@ use hay_common::clock::{ManualClock, SharedClock};
 use hay_common::disk::RealDisk;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
-use hay_common::limits::{COPIES_EVENED_AFTER, GIB, SURVEY_EVERY};
+use hay_common::limits::GIB;
 use hay_common::model::{SizeClass, VolumeState, volumes_digest};
 use hay_common::random::SeededRandom;
 use hay_consensus::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
@@ -25,6 +25,7 @@ use hay_proto::v1::{self, heartbeat_command::Command};
 use tokio::sync::mpsc;
 use tonic::{Request, Status};
 
+use crate::limits::{COPIES_EVENED_AFTER, SURVEY_EVERY};
 use crate::state::{self, Class, NewVolume, Node, Outcome};
 use crate::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork};
 

@@ -2,13 +2,14 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{ACTIVE_VOLUMES_PER_CLASS_MAX, VOLUME_CHANGE_WAIT, VOLUMES_CREATED_AT_ONCE};
+use hay_common::limits::{VOLUME_CHANGE_WAIT, VOLUMES_CREATED_AT_ONCE};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_consensus::ProposeError;
 
 use crate::core::MasterCore;
 use crate::error::{ChangeError, MapError};
 use crate::info::VolumeInfo;
+use crate::limits::ACTIVE_VOLUMES_PER_CLASS_MAX;
 use crate::plan::{Unsealable, further, seal_now};
 use crate::state::{Command, Outcome, Refusal, State};
 

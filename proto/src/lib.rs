@@ -3,6 +3,7 @@
 
 pub mod api;
 pub mod convert;
+mod limits;
 pub mod rpc;
 
 /// The generated messages and service traits. They stop at a crate's `grpc` module.

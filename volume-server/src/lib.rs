@@ -7,6 +7,7 @@
 mod chores;
 mod grpc;
 mod heartbeat;
+mod limits;
 mod orders;
 mod replicate;
 mod server;

@@ -8,12 +8,8 @@ use hay_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
-use hay_common::limits::{
-    APPEND_STREAMS_BYTES_MAX, FREE_SPACE_CHECK, HEARTBEAT_TIMEOUT, READ_BATCHES_BYTES_MAX,
-    READ_STREAMS_BYTES_MAX, STORE_FIGURES_EVERY,
-};
+use hay_common::limits::{FREE_SPACE_CHECK, HEARTBEAT_TIMEOUT};
 use hay_common::random::SharedRandom;
-use hay_common::work;
 use hay_proto::rpc::DynMaster;
 use hay_proto::rpc::credential::PublicKey;
 use hay_proto::rpc::lease::LeaseVerifier;
@@ -23,6 +19,9 @@ use tokio::task::JoinHandle;
 
 use crate::chores::Chores;
 use crate::heartbeat::{Heartbeat, Told};
+use crate::limits::{
+    APPEND_STREAMS_BYTES_MAX, READ_BATCHES_BYTES_MAX, READ_STREAMS_BYTES_MAX, STORE_FIGURES_EVERY,
+};
 use crate::orders::Orders;
 use crate::replicate::Replication;
 use crate::store::{Store, StoreConfig, StoreError};
@@ -112,7 +111,7 @@ impl VolumeServer {
         let (own_clock, own_random, store_config) = (clock.clone(), random.clone(), config.store.clone());
         let (cluster, on) = (config.store.cluster, disk.clone());
         let opening = move || Store::open(store_config, disk, own_clock, own_random);
-        let store = work::blocking(on.as_ref(), opening).await.map_err(|_| StartError::Thread)?;
+        let store = hay_blocking::blocking(on.as_ref(), opening).await.map_err(|_| StartError::Thread)?;
         let store = Arc::new(store.map_err(StartError::Store)?);
         let (stop, stopped) = watch::channel(false);
         let (hears, heard) = watch::channel(None);

@@ -1,12 +1,11 @@
 //! `hay cluster adopt-volumes`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::units::counted;
 use serde_json::{Value, json};
 
 use super::fields::{list, number, size, text};
 use crate::ask::confirm;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::counted;
 
 /// Enters the volumes in the masters' map that servers have and the masters know nothing of, or merges what is left over into others. Shown before
 /// anybody is asked.
@@ -119,9 +118,9 @@ fn lines(answer: &Value, dry_run: bool) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     async fn run(answers: &[&str], which: (bool, bool)) -> Vec<String> {
         let acts = answers.iter().map(|body| Act::Answer(answer("200 OK", "", body.as_bytes())));

@@ -2,17 +2,18 @@
 
 use std::io::{self, Write};
 
+use hay_command::{Context, Exit, Stop};
 use hay_common::audit::{CLUSTER, Chain, Fault, Hash, Head, Noted, Sealed, Verifier};
+use hay_http_client::{AuditFilter, AuditPage};
 use serde_json::{Value, json};
 
 use super::fields::{table, text};
-use crate::api::AuditPage;
 use crate::flags::AuditListArgs;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Prints records, page by page.
-pub async fn audit_list(wanted: AuditListArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, Stop> {
+    let AuditListArgs { tenant, principal, since, until, path } = args;
+    let wanted = AuditFilter { tenant, principal, since, until, path };
     let mut after = None;
     loop {
         let page = context.client.audit(&wanted, false, after.as_deref()).await?;
@@ -60,7 +61,7 @@ fn line(record: &Value) -> String {
 
 /// Verifies all that the caller may see, or one tenant's.
 pub async fn audit_verify(tenant: Option<String>, heads: Vec<Head>, context: Context) -> Result<Exit, Stop> {
-    let wanted = AuditListArgs { tenant, ..AuditListArgs::default() };
+    let wanted = AuditFilter { tenant, ..AuditFilter::default() };
     let mut verified = Verified { noted: Noted::new(heads), under_way: None, chains: Vec::new() };
     let mut after = None;
     loop {
@@ -181,12 +182,12 @@ fn sealed(record: &Value) -> Result<Sealed, Stop> {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::audit::{Action, Event, Outcome, Stream};
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     const CHAIN: Chain = Chain { tenant: CLUSTER, stream: Stream::Deeds };
 

@@ -6,19 +6,17 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
+use hay_command::{Context, Exit, Progress, Stop};
 use hay_common::backup::BackupPart;
 use hay_common::disk::{RealDisk, atomic_publish};
 use hay_common::ids::BackupId;
+use hay_common::units::{show_bytes, show_span, show_time};
 use serde_json::{Value, json};
 
 use super::fields::{list, text};
 use crate::ask::confirm;
-use crate::files::Progress;
 use crate::flags::BackupArgs;
 use crate::offline::{MANIFEST, Manifest, ROWS, sum};
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{show_bytes, show_span, show_time};
 
 /// While the filer writes a backup it is asked this often how far it is.
 const LOOK: Duration = Duration::from_millis(200);
@@ -272,12 +270,12 @@ async fn fetch(to: &Path, id: &str, context: &Context) -> Result<(u64, String), 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
     use crate::flags::{Cli, Command, FilerCommand};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_backup_is_looked_at_before_it_is_released() {

@@ -2,15 +2,14 @@
 
 use std::io::Write;
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::units::show_bytes;
+use hay_http_client::remote::RemotePath;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fields::{list, size, table, text};
 use crate::flags::{SharedContentsArgs, UsageReportArgs};
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_bytes;
 
 /// A day of a report, or all of it. More than 64 bits are used, which other readers of JSON round.
 #[derive(Debug, Deserialize)]
@@ -100,7 +99,7 @@ pub async fn usage_content(what: &str, context: Context) -> Result<Exit, Stop> {
         for (name, references) in content.get("tenant_refs").and_then(Value::as_object).into_iter().flatten()
         {
             let pays = content.get("charged_bytes").map_or_else(|| "-".to_owned(), |paid| size(paid, name));
-            let tenant = crate::output::shown(name.trim_start_matches("tenant:"));
+            let tenant = hay_common::text::shown(name.trim_start_matches("tenant:"));
             rows.add_row([hash.clone(), size(&content, "size"), tenant, references.to_string(), pays]);
         }
     }

@@ -3,15 +3,13 @@
 
 use std::time::Duration;
 
+use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::units::{counted, show_time};
 use serde_json::{Value, json};
 
 use super::fields::{list, size, text};
 use super::volume::first_volumes;
-use crate::files::Progress;
 use crate::flags::ChoreArgs;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_time};
 
 /// Between two looks at what goes on: this long, then twice as long each time …
 const LOOK_FIRST: Duration = Duration::from_millis(100);
@@ -287,11 +285,11 @@ fn is_problem(said: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, Log, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, Log, answer, play};
-    use crate::output::Output;
 
     fn said(servers: &Value) -> Act {
         let body = json!({ "volume": 3, "servers": servers }).to_string();

@@ -1,10 +1,10 @@
 //! `hay chunking …`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_http_client::remote::RemotePath;
+
 use super::encryption::{say, say_all};
 use crate::flags::ChunkingCommand;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Says how files are cut, or shows it.
 pub async fn chunking(command: ChunkingCommand, context: Context) -> Result<Exit, Stop> {

@@ -1,14 +1,13 @@
 //! `hay cluster status`.
 
+use hay_command::{Context, Exit, Output, Stop};
+use hay_common::text::shown;
+use hay_common::units::{show_span, show_time};
+use hay_http_client::ApiError;
 use serde_json::Value;
 
 use super::fields::{at, list, size, table, text};
 use super::members::lacks;
-use crate::api::ApiError;
-use crate::output::{Output, shown};
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{show_span, show_time};
 
 /// Masters, volume servers and metadata at a glance.
 pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
@@ -241,8 +240,8 @@ fn yes(value: &Value, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
     use serde_json::json;
 
     #[test]

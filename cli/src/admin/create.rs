@@ -1,11 +1,10 @@
 //! `hay volume create`.
 
+use hay_command::{Context, Exit, Stop};
 use serde_json::{Value, json};
 
 use super::fields::{list, text};
 use crate::flags::Contents;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Has further writable volumes made: of one class, or as many of each.
 pub async fn volume_create(contents: Option<Contents>, count: u32, context: Context) -> Result<Exit, Stop> {
@@ -46,11 +45,11 @@ fn line(volume: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn one_of_each_class_is_made_and_what_was_made_is_told_though_the_rest_fails() {

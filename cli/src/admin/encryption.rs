@@ -5,16 +5,15 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use hay_command::{Context, Exit, Output, Stop};
 use hay_common::random::SystemRandom;
+use hay_common::text::shown;
 use hay_gateway::LocalKeys;
+use hay_http_client::remote::RemotePath;
 use serde_json::{Value, json};
 
 use super::fields::{list, table, text};
 use crate::flags::EncryptionCommand;
-use crate::output::{Output, shown};
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Runs one of the commands that ask a gateway.
 pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<Exit, Stop> {

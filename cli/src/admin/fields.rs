@@ -1,8 +1,7 @@
 //! Fields of an answer for people. What is missing shows as a dash: an older server is no error.
 
+use hay_common::text::shown;
 use serde_json::Value;
-
-use crate::output::shown;
 
 /// A field, by a path of names.
 pub fn at<'v>(value: &'v Value, path: &[&str]) -> Option<&'v Value> {
@@ -26,7 +25,7 @@ pub fn number(value: &Value, name: &str) -> u64 {
 
 /// A field as a size.
 pub fn size(value: &Value, name: &str) -> String {
-    value.get(name).and_then(Value::as_u64).map_or_else(|| "-".to_owned(), crate::units::show_bytes)
+    value.get(name).and_then(Value::as_u64).map_or_else(|| "-".to_owned(), hay_common::units::show_bytes)
 }
 
 /// A field that is a list.

@@ -1,15 +1,14 @@
 //! `hay fsck --cluster`: whether volumes and records fit.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::text::shown;
+use hay_common::units::{counted, show_bytes};
 use serde_json::{Value, json};
 
 use super::fields::{list, text};
 use super::volume::first_volumes;
 use crate::ask::is_confirmed;
 use crate::flags::FsckArgs;
-use crate::output::shown;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// So many contents that can't be read are named.
 const NAMED_MAX: usize = 100;
@@ -181,11 +180,11 @@ fn show(strays: &Strays, volumes: usize, contents: &Contents, context: &Context)
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn no_sealed_volume_is_left_out_however_many_there_are() {

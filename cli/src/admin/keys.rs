@@ -4,16 +4,15 @@ use std::io::{ErrorKind, IoSlice};
 use std::path::Path;
 use std::time::Duration;
 
+use hay_command::{Context, Exit, Stop};
 use hay_common::disk::{OpenMode, RealDisk};
+use hay_http_client::NewKey;
+use hay_server::directory::Credentials;
 use serde_json::{Value, json};
 
 use super::fields::{list, table, text};
 use super::people::done;
-use crate::api::NewKey;
 use crate::ask::confirm;
-use crate::run::Context;
-use crate::server::directory::Credentials;
-use crate::stop::{Exit, Stop};
 
 /// All keys of a tenant.
 async fn keys_of(tenant: &str, context: &Context) -> Result<Vec<Value>, Stop> {
@@ -166,13 +165,13 @@ pub async fn key_revoke(
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::Client;
+    use hay_http_client::config::Target;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::Client;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::config::Target;
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_token_goes_into_a_new_file_that_works_for_credentials() {

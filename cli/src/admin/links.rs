@@ -1,12 +1,11 @@
 //! `hay link`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
 use super::fields::text;
 use crate::flags::LinkArgs;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Makes a link from one tenant's tree into another's.
 pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, Stop> {

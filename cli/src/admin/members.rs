@@ -1,12 +1,11 @@
 //! `hay cluster members`, and `add-` and `remove-` of masters and filers.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::units::show_span;
 use serde_json::{Value, json};
 
 use super::fields::{at, list, table, text};
 use crate::ask::is_confirmed;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_span;
 
 /// Which of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,9 +128,9 @@ fn say(kind: Kind, changed: &Value, does: &str, context: &Context) -> Result<Exi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     const WOULD: &[u8] = br#"{"dry_run":true,"master":{"id":"18446744073709551615","address":"a:1","leader":false,"voter":true},
         "voters_before":3,"voters_after":2}"#;

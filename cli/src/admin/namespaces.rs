@@ -1,5 +1,8 @@
 //! `hay namespace …`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::text::shown;
+use hay_common::units::counted;
 use serde_json::{Value, json};
 
 use super::fields::{list, number, size, table, text};
@@ -7,10 +10,6 @@ use super::quota::with_limits;
 use super::usage::show as show_usage;
 use crate::ask::confirm;
 use crate::flags::NamespaceCommand;
-use crate::output::shown;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::counted;
 
 /// Runs one of the commands.
 pub async fn namespace(command: NamespaceCommand, context: Context) -> Result<Exit, Stop> {
@@ -172,12 +171,12 @@ async fn delete(name: &str, (dry_run, yes): (bool, bool), context: &Context) -> 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
     use crate::flags::{Cli, Command};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn what_is_typed_is_what_is_asked_for() {

@@ -2,12 +2,10 @@
 
 use std::path::Path;
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
 use hay_proto::rpc::credential::ClusterKey;
-
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
 
 /// Makes the key of a new cluster. Never over a file that is there: it may be the only copy of a cluster's key.
 pub fn new_cluster_key(file: &Path, out: Output) -> Result<Exit, Stop> {

@@ -1,13 +1,12 @@
 //! `hay user …` and `hay group …`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_http_client::People;
 use serde_json::{Value, json};
 
 use super::fields::{list, table, text};
-use crate::api::People;
 use crate::ask::confirm;
 use crate::flags::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand};
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Runs one of the commands about users.
 pub async fn user(command: UserCommand, context: Context) -> Result<Exit, Stop> {
@@ -166,12 +165,12 @@ fn told_as_table(told: &Value, (name, fields): (&str, &[&str]), context: &Contex
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
     use crate::flags::{Cli, Command};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn names_and_members_are_asked_for_as_they_were_typed() {

@@ -1,14 +1,13 @@
 //! `hay permission …`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::text::shown;
+use hay_http_client::Whom;
+use hay_http_client::remote::RemotePath;
 use serde_json::{Value, json};
 
 use super::fields::{list, table, text};
-use crate::api::Whom;
 use crate::flags::{GranteeArgs, PermissionCommand};
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Runs one of the commands.
 pub async fn permission(command: PermissionCommand, context: Context) -> Result<Exit, Stop> {
@@ -92,12 +91,12 @@ async fn show(path: Option<&str>, context: Context) -> Result<Exit, Stop> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
     use crate::flags::{Cli, Command};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_grant_and_its_end_say_what_was_typed() {

@@ -1,11 +1,10 @@
 //! `hay tenant quota`.
 
+use hay_command::{Context, Exit, Stop};
 use serde_json::{Value, json};
 
 use super::usage::show;
 use crate::flags::{Limit, QuotaArgs};
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Shows what a tenant may use, or sets some of it.
 pub async fn tenant_quota(name: &str, limits: QuotaArgs, context: Context) -> Result<Exit, Stop> {
@@ -43,11 +42,11 @@ pub(super) fn with_limits(of: &Value, limits: QuotaArgs) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn limits_that_are_not_named_stay() {

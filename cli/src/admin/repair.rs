@@ -1,13 +1,12 @@
 //! `hay volume repair`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::units::counted;
 use serde_json::{Value, json};
 
 use super::fields::{list, text};
 use super::volume::{first_volumes, problem};
 use crate::ask::confirm;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::counted;
 
 /// What a server that is said to be lost takes with it is gone for good.
 const UNASKED: &str = "what no other server has is lost with that one, and there is no terminal to ask on: look with --dry-run, then add --yes";
@@ -149,9 +148,9 @@ fn step_line(id: u64, dry_run: bool, step: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     #[test]
     fn what_is_begun_goes_on_or_is_given_up_is_said() {

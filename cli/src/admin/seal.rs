@@ -1,11 +1,10 @@
 //! `hay volume seal`.
 
+use hay_command::{Context, Exit, Stop};
 use serde_json::{Value, json};
 
 use super::fields::{size, text};
 use crate::ask::confirm;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Seals volumes for good. Each is looked at before anybody is asked, so that a wrong number changes nothing.
 pub async fn volume_seal(ids: &[u32], dry_run: bool, yes: bool, context: Context) -> Result<Exit, Stop> {
@@ -67,11 +66,11 @@ fn line(volume: &Value, dry_run: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_wrong_number_among_others_seals_nothing() {

@@ -1,9 +1,9 @@
 //! `hay cluster forget-server`.
 
+use hay_command::{Context, Exit, Stop};
+
 use super::fields::text;
 use crate::ask::confirm;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Takes a volume server that is gone for good, and has no volume, out of the cluster's registry.
 pub async fn forget_server(name: &str, dry_run: bool, yes: bool, context: Context) -> Result<Exit, Stop> {
@@ -28,9 +28,9 @@ pub async fn forget_server(name: &str, dry_run: bool, yes: bool, context: Contex
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     #[tokio::test]
     async fn a_server_is_forgotten_by_the_id_that_was_shown() {

@@ -3,8 +3,12 @@
 use std::io::{self, Read};
 use std::path::Path;
 
+use hay_command::{Context, Exit, Stop};
 use hay_common::ids::ShareId;
 use hay_common::limits::SHARE_PASSWORD_BYTES_MAX;
+use hay_common::text::shown;
+use hay_common::units::{counted, show_bytes};
+use hay_http_client::remote::RemotePath;
 use serde_json::{Value, json};
 
 use super::fields::{list, table, text};
@@ -12,18 +16,13 @@ use super::people::done;
 use crate::ask::confirm;
 use crate::files::stat_either;
 use crate::flags::{ImportArgs, ShareArgs};
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// Makes a share, and prints its reference.
 pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, Stop> {
     let path = RemotePath::parse(&args.path)?;
     let password = args.password_file.as_deref().map(password).transpose()?;
     let there = stat_either(&context, &path).await.map_err(|stop| stop.about(&path.shown()))?;
-    let path = if there.kind == crate::api::EntryType::Directory { path.as_directory() } else { path };
+    let path = if there.kind == hay_http_client::EntryType::Directory { path.as_directory() } else { path };
     let tenants = (!args.tenants.is_empty()).then_some(&args.tenants);
     let wanted = json!({
         "path": path.as_str(),
@@ -177,11 +176,11 @@ pub async fn import(args: ImportArgs, context: Context) -> Result<Exit, Stop> {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_folder_is_shared_by_its_name_without_a_slash() {

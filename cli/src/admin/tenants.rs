@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
+use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::units::counted;
 use serde_json::{Value, json};
 
 use super::fields::{list, number, size, table, text};
 use crate::ask::confirm;
-use crate::files::Progress;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::counted;
 
 /// Between two looks at what is left of a tenant.
 const LOOK: Duration = Duration::from_millis(250);
@@ -149,11 +147,11 @@ async fn follow(id: &str, tenant: &Value, context: &Context) -> Result<(), Stop>
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_tenant_goes_by_the_id_that_was_shown_and_is_waited_for() {

@@ -1,11 +1,10 @@
 //! `hay usage`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::text::shown;
 use serde_json::Value;
 
 use super::fields::{list, size, text};
-use crate::output::shown;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// What the tenant stores.
 pub async fn usage(context: Context) -> Result<Exit, Stop> {

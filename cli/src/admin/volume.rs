@@ -2,14 +2,13 @@
 
 use std::io::Write;
 
-use hay_common::limits::VOLUMES_ASKED_AT_ONCE;
+use hay_command::{Context, Exit, Stop};
+use hay_common::units::show_time;
 use serde_json::Value;
 
 use super::chores::{background, background_lines};
 use super::fields::{list, number, size, table, text};
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_time;
+use crate::limits::VOLUMES_ASKED_AT_ONCE;
 
 /// All volumes, or the sealed ones that lack copies, page by page.
 pub async fn volume_list(lacking: bool, context: Context) -> Result<Exit, Stop> {

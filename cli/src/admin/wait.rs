@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
+use hay_http_client::config::{self, Sources, Target};
+use hay_http_client::{ApiError, Client};
 
-use crate::api::{ApiError, Client};
-use crate::config::{self, Sources, Target};
 use crate::flags::WaitArgs;
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 

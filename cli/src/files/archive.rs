@@ -3,16 +3,14 @@
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
+use hay_command::{Context, Exit, Progress, Stop};
 use hay_common::limits::ARCHIVE_LACKS_BYTES_MAX;
+use hay_common::units::{counted, show_bytes};
+use hay_http_client::Archive;
+use hay_http_client::remote::RemotePath;
 
 use super::get::{named_target, open_root, sync_names};
-use super::progress::Progress;
-use crate::api::Archive;
 use crate::flags::{ArchiveArgs, ArchiveFormat};
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// So much of an archive's end is looked at: what it says of files that it lacks, and what stands around that.
 const END_BYTES: usize = 2 * ARCHIVE_LACKS_BYTES_MAX;
@@ -132,11 +130,11 @@ fn names_what_lacks(format: ArchiveFormat, end: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     const LACKS: &str = "haystore-left-out-0123abcd.txt";
 

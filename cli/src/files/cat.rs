@@ -2,15 +2,13 @@
 
 use std::io::{self, Write};
 
+use hay_command::{Context, Exit, Progress, Stop};
 use hay_common::error::ErrorCode;
+use hay_http_client::Fetched;
+use hay_http_client::remote::RemotePath;
 
 use super::download::{DownloadError, download};
-use super::progress::Progress;
-use crate::api::Fetched;
 use crate::flags::CatArgs;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Prints files on stdout. With `--json` stdout still holds their bytes: they are what was asked for.
 pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, Stop> {

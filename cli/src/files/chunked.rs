@@ -7,25 +7,23 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use hay_command::{Context, Exit, Progress, Stop};
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::manifest;
 use hay_common::model::Chunk;
+use hay_common::text::shown;
+use hay_common::units::show_bytes;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, Client, Ongoing};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::progress::Progress;
 use super::source::{self, Opened, Source, SourceError};
 use super::upload::{Destination, UploadError, blocking, compare};
 use crate::admin::fields::{list as list_at, size, table, text};
-use crate::api::{ApiError, Client, Ongoing};
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_bytes;
 
 const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
 /// Chunks of one file that are read or sent at once.
@@ -256,9 +254,9 @@ pub async fn abort(ids: &[String], context: Context) -> Result<Exit, Stop> {
 #[cfg(test)]
 mod tests {
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
 
     #[tokio::test]
     async fn an_upload_of_which_nothing_has_come_is_not_left_behind() {

@@ -1,20 +1,18 @@
 //! `hay cp` and `hay concat`.
 
+use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::text::shown;
+use hay_common::units::show_bytes;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{Entry, EntryType};
 use tokio::task::JoinSet;
 
 use super::get::relative_to;
-use super::progress::Progress;
 use super::put::JOBS_MAX;
 use super::rename::new_name;
 use super::stat::stat_either;
 use super::tally::{End, Tally};
-use crate::api::{Entry, EntryType};
 use crate::flags::{ConcatArgs, CpArgs};
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_bytes;
 
 /// Copies a file, or what is in a directory.
 pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, Stop> {
@@ -173,11 +171,11 @@ mod tests {
     use std::num::NonZeroUsize;
     use std::time::Duration;
 
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     #[tokio::test]
     async fn what_is_in_a_directory_is_copied_file_by_file() {

@@ -4,24 +4,22 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::text::shown;
+use hay_common::units::{counted, show_bytes};
+use hay_http_client::EntryType;
+use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 use super::download::{DownloadError, Incoming, download};
 use super::get::relative_to;
 use super::local::{LocalError, LocalRoot};
-use super::progress::Progress;
 use super::put::{JOBS_MAX, check_folder, walk_in_background};
 use super::source::read_piece;
 use super::tally::Tally;
 use super::walk::Found;
-use crate::api::EntryType;
 use crate::flags::DiffArgs;
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// Differences that are listed in JSON; all are counted and printed.
 const DIFFERENCES_KEPT: usize = 10_000;

@@ -3,16 +3,15 @@
 use std::io;
 
 use bytes::Bytes;
+use hay_command::{Progress, Stop};
+use hay_common::hashing::ContentHasher;
 use hay_common::ids::ContentHash;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, Client, Coming, Fetched, PIECES_IN_FLIGHT};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinError;
 
-use super::hashing::ContentHasher;
 use super::local::LocalError;
-use super::progress::Progress;
-use crate::api::{ApiError, Client, Coming, Fetched, PIECES_IN_FLIGHT};
-use crate::remote::RemotePath;
-use crate::stop::Stop;
 
 /// Why a file did not come.
 #[derive(Debug, thiserror::Error)]
@@ -134,7 +133,7 @@ pub fn settle<T, F>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::hashing::content_hash;
+    use hay_common::hashing::content_hash;
     use hay_common::manifest;
     use hay_common::model::Chunk;
 

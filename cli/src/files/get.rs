@@ -4,25 +4,23 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hay_command::{Context, Exit, Progress, Stop};
 use hay_common::error::ErrorCode;
+use hay_common::hashing::content_hash;
 use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_common::text::shown;
+use hay_common::units::show_bytes;
+use hay_http_client::remote::{RemotePath, RemotePathError};
+use hay_http_client::{ApiError, Client, Entry, EntryType, Fetched};
 use tokio::task::JoinSet;
 
 use super::cat::copy_to_stdout;
 use super::download::{DownloadError, Incoming, download};
-use super::hashing::content_hash;
 use super::local::{LocalError, LocalRoot, PartFile, local_segments};
-use super::progress::Progress;
 use super::put::jobs;
 use super::ranged;
 use super::tally::{End, Tally};
-use crate::api::{ApiError, Client, Entry, EntryType, Fetched};
 use crate::flags::GetArgs;
-use crate::output::shown;
-use crate::remote::{RemotePath, RemotePathError};
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_bytes;
 
 /// Fetches a file or a directory.
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
@@ -230,7 +228,7 @@ pub fn relative_to<'e>(directory: &RemotePath, entry: &'e Entry) -> Option<&'e s
 }
 
 impl FolderGet<'_> {
-    async fn run(&mut self, first: crate::api::Listing) -> Result<(), Stop> {
+    async fn run(&mut self, first: hay_http_client::Listing) -> Result<(), Stop> {
         let mut page = first;
         loop {
             self.progress.expect(page.entries.iter().map(|entry| entry.size).sum());

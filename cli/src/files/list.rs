@@ -2,15 +2,14 @@
 
 use std::io::{self, Write};
 
+use hay_command::{Context, Exit, Stop};
 use hay_common::error::ErrorCode;
+use hay_common::text::shown;
+use hay_common::units::show_time;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{Entry, EntryType};
 
-use crate::api::{Entry, EntryType};
 use crate::flags::LsArgs;
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_time;
 
 /// Lists a directory, page by page: no listing is held whole.
 pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {

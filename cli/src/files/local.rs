@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
+use hay_common::hashing::content_hash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::random::Random;
 use parking_lot::Mutex;
@@ -16,8 +17,6 @@ use rustix::fs::{
     statat, unlinkat,
 };
 use rustix::io::Errno;
-
-use super::hashing::content_hash;
 
 /// Why a file can't be written.
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,9 @@
 //! `hay mkdir`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_http_client::remote::RemotePath;
+
 use crate::flags::MkdirArgs;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Makes directories, and those above them.
 pub async fn make_directory(args: MkdirArgs, context: Context) -> Result<Exit, Stop> {

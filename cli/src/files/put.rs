@@ -5,21 +5,19 @@ use std::fs::Metadata;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::text::shown;
+use hay_common::units::show_bytes;
+use hay_http_client::Client;
+use hay_http_client::remote::RemotePath;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::progress::Progress;
 use super::rename::new_name;
 use super::tally::{End, Tally};
 use super::upload::{Destination, upload_file, upload_stdin};
 use super::walk::{Found, walk};
-use crate::api::Client;
 use crate::flags::PutArgs;
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_bytes;
 
 /// Files found and not yet sent: so far the walk may run ahead, and the progress bar's total with it.
 const FOUND_WAITING: usize = 16_384;
@@ -239,12 +237,12 @@ impl FolderPut<'_> {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_common::hashing::content_hash;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::files::content_hash;
-    use crate::output::Output;
 
     #[tokio::test]
     async fn a_directory_that_is_there_takes_a_single_file() {

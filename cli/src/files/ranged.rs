@@ -10,19 +10,19 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hay_command::Progress;
+use hay_common::hashing::content_hash;
 use hay_common::ids::ContentHash;
 use hay_common::manifest::RootBuilder;
 use hay_common::model::Chunk;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, Client, Coming, Fetched, FileChunk, PIECES_IN_FLIGHT};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinError, JoinSet};
 
 use super::download::{DownloadError, settle};
-use super::hashing::content_hash;
 use super::local::LocalRoot;
-use super::progress::Progress;
-use crate::api::{ApiError, Client, Coming, Fetched, FileChunk, PIECES_IN_FLIGHT};
-use crate::remote::RemotePath;
 
 /// Chunks that follow each other are asked for together, up to about so many bytes.
 const SPAN_BYTES: u64 = 16 << 20;
@@ -316,8 +316,8 @@ fn odd(path: &RemotePath, cause: &str) -> DownloadError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
     use hay_common::manifest;
+    use hay_http_client::scripted::{Act, answer, play};
     use serde_json::json;
 
     const CHUNKS: [&[u8]; 3] = [b"hello, ", b"wide ", b"world"];

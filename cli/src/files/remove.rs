@@ -2,16 +2,15 @@
 
 use std::io::{self, Write};
 
+use hay_command::{Context, Exit, Stop};
+use hay_common::text::shown;
+use hay_common::units::counted;
+use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
 use super::stat::{GONE, stat_either};
 use crate::ask::confirm;
 use crate::flags::RmArgs;
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::counted;
 
 #[derive(Debug, Serialize)]
 struct Removed {
@@ -172,11 +171,11 @@ impl<W: Write> Plan<W> {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     async fn context(script: Vec<Vec<u8>>) -> Context {
         let (client, _) = play(script.into_iter().map(Act::Answer).collect()).await;

@@ -1,11 +1,11 @@
 //! `hay mv`.
 
+use hay_command::{Context, Exit, Stop};
+use hay_http_client::EntryType;
+use hay_http_client::remote::RemotePath;
+
 use super::stat::{GONE, stat_either};
-use crate::api::EntryType;
 use crate::flags::MvArgs;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// Renames a file or a directory, or moves it into another directory.
 pub async fn rename(args: MvArgs, context: Context) -> Result<Exit, Stop> {
@@ -44,7 +44,7 @@ pub(super) async fn new_name(
         }
         // A file has the name, or a link that leads nowhere, or nothing can have it. What comes of that the server says in words where it is to act; to a look it
         // gives none.
-        Err(crate::api::ApiError::Refused { status: 400 | 409 | 410, .. }) => false,
+        Err(hay_http_client::ApiError::Refused { status: 400 | 409 | 410, .. }) => false,
         Err(error) => return Err(Stop::from(error).about(&to.shown())),
     };
     let to = if takes_it { to.join(from.name()?)? } else { to.clone() };
@@ -53,11 +53,11 @@ pub(super) async fn new_name(
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     async fn moved(from: &str, kind: &str, to: &str, there: Vec<u8>) -> String {
         let stat = answer("200 OK", &format!("x-haystore-type: {kind}\r\n"), b"");

@@ -7,13 +7,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use hay_command::Progress;
+use hay_common::hashing::{ContentHasher, content_hash};
 use hay_common::ids::ContentHash;
+use hay_http_client::Piece;
 use rustix::fs::OFlags;
 use tokio::sync::mpsc;
-
-use super::hashing::{ContentHasher, content_hash};
-use super::progress::Progress;
-use crate::api::Piece;
 
 /// Files up to this size are read at once, and can be sent again from memory.
 pub const WHOLE_BYTES_MAX: u64 = 1 << 20;

@@ -1,14 +1,13 @@
 //! `hay stat`.
 
+use hay_command::{Context, Exit, Stop};
 use hay_common::error::ErrorCode;
+use hay_common::text::shown;
+use hay_common::units::show_bytes;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{EntryType, FileChunk, Stat};
 
-use crate::api::{EntryType, FileChunk, Stat};
 use crate::flags::StatArgs;
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
-use crate::units::show_bytes;
 
 /// What a look gives at something of another tenant's that can't be read any more, by an import or a link: to remove it and to rename it is all that can
 /// be done with it. The answer has no body that would say it in words.

@@ -1,11 +1,8 @@
 //! What a recursive command did, and what it could not do.
 
+use hay_command::{Exit, Output, Progress, Stop};
+use hay_common::units::{counted, show_bytes};
 use serde::Serialize;
-
-use super::progress::Progress;
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// Failures that are kept by name; all are counted, and all are written to stderr as they happen.
 const FAILURES_KEPT: usize = 1_000;
@@ -102,7 +99,7 @@ impl Tally {
 
     /// Something failed: it is said at once, and counted.
     pub fn fail(&mut self, path: &str, stop: &Stop, out: Output, progress: &Progress) {
-        let path = crate::output::shown(path);
+        let path = hay_common::text::shown(path);
         progress.say(|| out.note(format_args!("hay: {path}: {}", stop.message)));
         self.count(path, stop);
     }

@@ -7,18 +7,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use hay_command::{Progress, Stop};
 use hay_common::clock::SharedClock;
+use hay_common::hashing::{ContentHasher, content_hash};
 use hay_common::ids::ContentHash;
 use hay_common::limits::IDEMPOTENCY_KEPT;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, Client, PIECES_WAITING, Piece, PieceBody, PutBody, Stored};
 use tokio::sync::mpsc;
 
 use super::chunked;
-use super::hashing::{ContentHasher, content_hash};
-use super::progress::Progress;
 use super::source::{self, Opened, Source, SourceError, WHOLE_BYTES_MAX};
-use crate::api::{ApiError, Client, PIECES_WAITING, Piece, PieceBody, PutBody, Stored};
-use crate::remote::RemotePath;
-use crate::stop::Stop;
 
 /// Files from this size on go in chunks, and go on where they were interrupted.
 const RESUMABLE_BYTES_MIN: u64 = 64 << 20;
@@ -306,10 +305,10 @@ fn send_stdin(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::scripted::{Act, Asked, answer, play};
-    use crate::config::Target;
     use hay_common::clock::{Clock, ManualClock};
     use hay_common::error::ErrorCode;
+    use hay_http_client::config::Target;
+    use hay_http_client::scripted::{Act, Asked, answer, play};
 
     fn stored(bytes: &[u8]) -> Vec<u8> {
         answer("201 Created", &format!("etag: \"{}\"\r\n", content_hash(bytes)), b"")

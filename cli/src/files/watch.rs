@@ -4,14 +4,13 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use hay_command::{Context, Exit, Stop};
 use hay_common::disk::{RealDisk, atomic_publish};
+use hay_common::text::shown;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, Change, Changes};
 
-use crate::api::{ApiError, Change, Changes};
 use crate::flags::WatchArgs;
-use crate::output::shown;
-use crate::remote::RemotePath;
-use crate::run::Context;
-use crate::stop::{Exit, Stop};
 
 /// One request waits so long for a change.
 const WAIT_S: u64 = 30;
@@ -116,12 +115,12 @@ fn keep(file: Option<&Path>, cursor: Option<&str>) -> Result<(), Stop> {
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Output;
     use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
     use serde_json::json;
 
     use super::*;
-    use crate::api::scripted::{Act, answer, play};
-    use crate::output::Output;
 
     fn change(value: serde_json::Value) -> Change {
         serde_json::from_value(value).unwrap()

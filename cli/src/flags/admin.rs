@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-
-use crate::units::parse_duration;
+use hay_common::units::parse_duration;
 
 /// `hay cluster …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use hay_common::audit::Head;
-
-use crate::units::parse_moment;
+use hay_common::units::parse_moment;
 
 /// `hay audit …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -4,8 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-
-use crate::units::parse_size;
+use hay_common::units::parse_size;
 
 const JOBS: &str = "8";
 /// Who sends much more slowly is given up by a server.

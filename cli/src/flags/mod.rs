@@ -2,7 +2,6 @@
 
 mod admin;
 mod audit;
-mod bench;
 mod chunking;
 mod copies;
 mod encryption;
@@ -20,13 +19,11 @@ mod usage;
 use std::path::PathBuf;
 
 use clap::{Arg, Args, Parser, Subcommand};
+use hay_bench::flags::{BenchArgs, FloorArgs};
+use hay_server::{roles, standalone};
 
 pub use admin::{AloneArgs, ChoreArgs, ClusterCommand, CompletionsArgs, Contents, VolumeCommand, WaitArgs};
 pub use audit::{AuditCommand, AuditListArgs};
-pub use bench::{
-    AuthBenchArgs, BenchArgs, BenchPart, FloorArgs, FloorKind, LargeBenchArgs, Mode, PairArgs,
-    PathsBenchArgs, PathsPart, SharingBenchArgs, StoreBenchArgs,
-};
 pub use chunking::ChunkingCommand;
 pub use copies::{ConcatArgs, CpArgs};
 pub use encryption::EncryptionCommand;
@@ -47,7 +44,7 @@ pub use tenants::{KeyCommand, Limit, QuotaArgs, TenantCommand};
 pub use uploads::UploadCommand;
 pub use usage::{UsageArgs, UsageCommand, UsageReportArgs};
 
-use crate::{roles, server};
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HAY_COMMIT"), ")");
 
 const AFTER_HELP: &str = "\
 Start a server, and use it from the same directory:
@@ -73,7 +70,7 @@ Exit codes:
 
 /// Haystore: files and objects, each distinct content kept once.
 #[derive(Debug, Parser)]
-#[command(name = "hay", version, about, after_help = AFTER_HELP, max_term_width = 110)]
+#[command(name = "hay", version = VERSION, about, after_help = AFTER_HELP, max_term_width = 110)]
 pub struct Cli {
     /// Flags of all commands.
     #[command(flatten)]
@@ -121,7 +118,7 @@ impl std::fmt::Debug for Global {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a whole Haystore in this process
-    Server(server::Args),
+    Server(standalone::Args),
     /// Run a master: the volume map and write leases of a cluster
     Master(roles::MasterArgs),
     /// Run a volume server: keeps the bytes
@@ -217,6 +214,12 @@ pub enum Command {
     /// Print the OpenAPI document of the HTTP API, from which clients can be made
     #[command(after_help = "Examples:\n  hay openapi > openapi.json")]
     Openapi,
+    /// Write a man page for every command into a directory
+    #[command(hide = true)]
+    ManPages {
+        /// The directory; it is created if necessary
+        dir: PathBuf,
+    },
     /// One side of a benchmark's floor, in a process of its own
     #[command(hide = true)]
     BenchFloor(FloorArgs),
@@ -225,7 +228,8 @@ pub enum Command {
 /// Whether a command asks a gateway. `path`: its names.
 fn asks_a_gateway(path: &[&str]) -> bool {
     match path {
-        ["inspect" | "completions" | "openapi" | "bench-floor", ..] | ["cluster", "new-key"] => false,
+        ["inspect" | "completions" | "man-pages" | "openapi" | "bench-floor", ..]
+        | ["cluster", "new-key"] => false,
         ["encryption", "new-master-key"] => false,
         ["filer", "convert" | "restore" | "restored" | "find-backup" | "shared-content"] => false,
         ["bench", "store" | "paths" | "auth"] => false,

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use hay_common::ids::{BackupId, Cookie, NeedleKey, TenantId};
+use hay_common::units::parse_duration;
 use hay_filer::PathIndexMode;
-
-use crate::roles::{FilerArgs, MasterKeyFlags, PostgresFlags};
-use crate::server::{EngineFlag, FileEngineFlag, LayoutFlag};
-use crate::units::parse_duration;
+use hay_server::roles::{FilerArgs, MasterKeyFlags, PostgresFlags};
+use hay_server::standalone::{EngineFlag, FileEngineFlag, LayoutFlag};
 
 /// `hay filer`: runs one, or does something with its files.
 #[derive(Debug)]

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
-
-use crate::units::{UnitError, parse_duration, parse_size};
+use hay_common::units::{UnitError, parse_duration, parse_size};
 
 /// `hay tenant …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use hay_common::charging::Charging;
-
-use crate::units::parse_day;
+use hay_common::units::parse_day;
 
 /// `hay usage`.
 #[derive(Debug, Clone, Args)]

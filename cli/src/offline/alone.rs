@@ -3,21 +3,20 @@
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
 use hay_common::ids::MemberId;
-use hay_common::limits::LOST_MEMBER_ASKED;
 use hay_common::random::SharedRandom;
+use hay_common::units::{counted, show_time};
 use hay_consensus::Survivor;
+use hay_server::directory::DataDirectory;
 use serde_json::json;
 use tokio::net::TcpStream;
 
 use crate::ask::confirm;
 use crate::flags::AloneArgs;
-use crate::output::Output;
-use crate::server::directory::DataDirectory;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_time};
+use crate::limits::LOST_MEMBER_ASKED;
 
 /// Whose directory it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

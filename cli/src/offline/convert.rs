@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
+use hay_common::units::{counted, show_bytes};
 use hay_filer::store::{self, Content, Step};
 use hay_filer::{FilerConfig, PathIndexMode};
 use hay_proto::rpc::credential::ClusterKey;
@@ -13,9 +15,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::flags::{ConvertArgs, Origin};
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// What was done: from where, to where, how to start the filer now, and what both hold if there was anything to do.
 struct Done {

@@ -16,28 +16,27 @@ use hay_client::group::{Members, masters};
 use hay_client::master::VolumeInfo;
 use hay_client::volume::NeedleRange;
 use hay_client::{Peers, ReplicaReader};
+use hay_command::{Exit, Output, Progress, Stop};
 use hay_common::backup::BackupPart;
 use hay_common::clock::SystemClock;
 use hay_common::disk::{RealDisk, atomic_publish};
 use hay_common::error::Failure;
 use hay_common::ids::{BackupId, Cookie, NodeId, VolumeId};
-use hay_common::limits::BACKUP_LOOKS_MAX;
 use hay_common::model::SizeClass;
 use hay_common::random::SharedRandom;
+use hay_common::text::shown;
+use hay_common::units::{counted, show_bytes};
 use hay_gateway::BackupOpener;
+use hay_http_client::config::is_exposed;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Credentials, Peer, Role};
+use hay_server::standalone::Stored;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use super::{MANIFEST, Manifest, ROWS, sum};
-use crate::config::is_exposed;
-use crate::files::Progress;
 use crate::flags::FindBackupArgs;
-use crate::output::{Output, shown};
-use crate::server::Stored;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
+use crate::limits::BACKUP_LOOKS_MAX;
 
 /// Parts that are read at once.
 const READS_AT_ONCE: usize = 4;

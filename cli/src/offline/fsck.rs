@@ -1,16 +1,15 @@
 //! `hay fsck`.
 
+use hay_command::{Exit, Output, Progress, Stop};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
+use hay_common::text::shown;
+use hay_common::units::{counted, show_bytes};
 use hay_volume_server::store::check::{Cure, Directory, Finding, Report, VolumeReport};
 
 use super::blind;
 use crate::ask::is_confirmed;
-use crate::files::Progress;
 use crate::flags::FsckArgs;
-use crate::output::{Output, shown};
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes};
 
 /// Checks the directory of a volume server that does not run, and repairs it if that is asked for.
 pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {

@@ -3,20 +3,19 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use hay_command::{Exit, Output, Progress, Stop};
 use hay_common::disk::{DiskFile, read_exact_at};
 use hay_common::ids::{ClusterId, Epoch, Incarnation, VolumeId};
 use hay_common::model::SizeClass;
+use hay_common::text::shown;
+use hay_common::units::{counted, show_bytes, show_time};
 use hay_needle::{Checkpoint, Index, Outcome, State};
 use hay_volume_server::store::check::Tally;
 use serde::Serialize;
 
 use super::source::{Kind, RecordFile, Source};
 use super::{blind, records};
-use crate::files::Progress;
 use crate::flags::InspectArgs;
-use crate::output::{Output, shown};
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_bytes, show_time};
 
 /// Shows what a file of a volume server holds.
 pub fn inspect(args: &InspectArgs, out: Output) -> Result<Exit, Stop> {

@@ -22,13 +22,13 @@ pub use shared_content::shared_content;
 
 use std::path::Path;
 
+use hay_command::{Exit, Stop};
 use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
 use hay_filer::PostgresAddress;
 use hay_proto::rpc::credential::ClusterKey;
 
 use crate::flags::DatabaseArgs;
-use crate::stop::{Exit, Stop};
 
 fn failed(error: impl Into<anyhow::Error>) -> Stop {
     Stop::local(format!("{:#}", error.into()))

@@ -4,17 +4,15 @@ use std::io::IoSlice;
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use hay_command::{Exit, Output, Progress, Stop};
 use hay_common::disk::{Disk, OpenMode, RealDisk};
+use hay_common::units::{counted, show_time};
 use hay_needle::{ALIGN_BYTES, Front, Header, Index, NeedleHeader, Seen};
 use serde_json::{Value, json};
 
 use super::blind;
 use super::source::RecordFile;
-use crate::files::Progress;
 use crate::flags::{InspectArgs, NeedleName};
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
-use crate::units::{counted, show_time};
 
 /// What a page shows.
 enum Row {

@@ -9,21 +9,20 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{BackupId, ClusterId};
 use hay_common::random::SharedRandom;
 use hay_filer::store::{self, Restore};
 use hay_proto::rpc::credential::ClusterKey;
+use hay_server::directory::DataDirectory;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::flags::RestoreArgs;
-use crate::output::Output;
-use crate::server::directory::DataDirectory;
-use crate::stop::{Exit, Stop};
 
 /// The file of rows.
 pub const ROWS: &str = "rows";
@@ -164,10 +163,10 @@ pub fn restore(
 mod tests {
     use hay_common::clock::ManualClock;
     use hay_common::random::SeededRandom;
+    use hay_common::units::show_time;
+    use hay_server::standalone::{FileEngineFlag, LayoutFlag};
 
     use super::*;
-    use crate::server::{FileEngineFlag, LayoutFlag};
-    use crate::units::show_time;
 
     #[test]
     fn a_backup_whose_contents_may_be_gone_is_restored_only_by_one_who_knows() {

@@ -1,13 +1,12 @@
 //! `hay filer restored`.
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
 use serde_json::json;
 
 use super::{database, failed};
 use crate::flags::RestoredArgs;
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
 
 /// Says in the database of filers that it came back from a dump.
 pub fn restored(

@@ -1,14 +1,13 @@
 //! `hay filer shared-content`.
 
+use hay_command::{Exit, Output, Stop};
+use hay_common::units::counted;
 use hay_filer::{SharedContent, SharedContentSteps};
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::{database, failed};
 use crate::flags::{SharedContentArgs, SharedContentStep as Step};
-use crate::output::Output;
-use crate::stop::{Exit, Stop};
-use crate::units::counted;
 
 /// Takes a step towards the index of contents that tenants have in common, or looks at it.
 pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Stop> {

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hay_command::Stop;
 use hay_common::disk::{Disk, DiskFile, OpenMode, RealDisk, read_exact_at};
 use hay_common::ids::{Incarnation, VolumeId};
 use hay_needle::{Checkpoint, SUPERBLOCK_BYTES, Seeds, State, Superblock, SuperblockError};
@@ -11,7 +12,6 @@ use hay_volume_server::store::check::Records;
 use serde::Serialize;
 
 use super::blind;
-use crate::stop::Stop;
 
 /// A file that was given.
 pub enum Source {

@@ -3,7 +3,9 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hay_common::limits::{HEDGE_PER_CALLS, HEDGES_SAVED_MAX, MIB};
+use hay_common::limits::MIB;
+
+use crate::limits::{HEDGE_PER_CALLS, HEDGES_SAVED_MAX};
 
 /// Saved-up hedges, in parts: a call earns one for itself and one for each MiB, and to double it costs
 /// [`HEDGE_PER_CALLS`] times as many.
@@ -54,11 +56,10 @@ impl HedgeBudget {
 
 #[cfg(test)]
 mod tests {
-    use hay_common::limits::{
-        CHUNK_BUDGET_BYTES, CHUNK_BUDGET_SMALL_PERCENT, CHUNK_BYTES_MAX, HEDGES_PER_APPEND_MAX,
-    };
+    use hay_common::limits::{CHUNK_BUDGET_BYTES, CHUNK_BUDGET_SMALL_PERCENT, CHUNK_BYTES_MAX};
 
     use super::*;
+    use crate::limits::HEDGES_PER_APPEND_MAX;
 
     #[test]
     fn one_call_in_so_many_may_be_doubled_once_what_was_saved_is_spent() {

@@ -4,6 +4,7 @@ pub mod filer;
 pub mod group;
 mod grpc;
 mod hedges;
+mod limits;
 pub mod master;
 pub mod members;
 mod peers;

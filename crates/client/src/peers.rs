@@ -8,11 +8,11 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NeedleKey;
-use hay_common::limits::{ADDRESS_AVOIDED, PEERS_MAX};
 use hay_proto::rpc::transport::Channels;
 use hay_proto::rpc::{Credentials, DynVolume, remote_volume};
 use parking_lot::Mutex;
 
+use crate::limits::{ADDRESS_AVOIDED, PEERS_MAX};
 use crate::places::Places;
 
 /// The volume servers by their addresses. Clones share them.

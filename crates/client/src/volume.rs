@@ -9,15 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::Stream;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::Epoch;
-use hay_common::ids::{Cookie, Incarnation, NeedleKey, NodeId, VolumeId};
-use hay_common::limits::{
-    APPEND_BULK_TIMEOUT, APPEND_COPIED_BYTES_MAX, APPEND_TIMEOUT, APPEND_UNARY_BYTES_MAX, NEEDLE_BYTES_MAX,
-};
+use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
+use hay_common::limits::{APPEND_TIMEOUT, APPEND_UNARY_BYTES_MAX, NEEDLE_BYTES_MAX};
 use hay_common::model::{Codec, LeasedVolume, SizeClass, VolumeState};
 
 use crate::grpc;
 use crate::hedges::HedgeBudget;
+use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_COPIED_BYTES_MAX};
 use crate::peers::Peers;
 
 pub use chores::{Chore, ChoreState, ChoreStatus};

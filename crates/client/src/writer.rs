@@ -11,15 +11,14 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
-use hay_common::limits::{
-    HEDGE_AFTER, HEDGE_AGAIN, HEDGE_BYTES_PER_S, HEDGES_PER_APPEND_MAX, SMALL_CONTENT_BYTES_MAX,
-};
+use hay_common::limits::SMALL_CONTENT_BYTES_MAX;
 use hay_common::model::{Codec, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 
 use crate::grpc::volume::Needle;
 use crate::hedges::HedgeBudget;
+use crate::limits::{HEDGE_AFTER, HEDGE_AGAIN, HEDGE_BYTES_PER_S, HEDGES_PER_APPEND_MAX};
 use crate::master::{MasterClient, Writable};
 use crate::volume::{VolumeClient, is_of_server};
 

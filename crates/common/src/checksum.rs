@@ -1,4 +1,4 @@
-//! CRC32C of data of any length. Long ones are summed faster than by the CPU's instruction for it alone (decision 0084).
+//! CRC32C of data of any length. Long ones are summed faster than by the CPU's instruction for it alone (docs/design/large-files.md).
 
 #[cfg(target_arch = "x86_64")]
 mod folded;

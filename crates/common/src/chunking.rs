@@ -1,4 +1,4 @@
-//! How files are cut into chunks (decision 0077).
+//! How files are cut into chunks (docs/design/large-files.md).
 
 use std::fmt;
 use std::str::FromStr;

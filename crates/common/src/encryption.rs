@@ -1,4 +1,4 @@
-//! Contents that are encrypted at rest, as the metadata speak of them (decision 0069). The cipher is the gateways' business.
+//! Contents that are encrypted at rest, as the metadata speak of them (docs/design/encryption.md). The cipher is the gateways' business.
 
 use std::fmt;
 use std::str::FromStr;

@@ -26,4 +26,5 @@ pub mod random;
 pub mod retry;
 pub mod staged;
 pub mod telemetry;
-pub mod work;
+pub mod text;
+pub mod units;

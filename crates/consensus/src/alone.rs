@@ -19,7 +19,6 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::MemberId;
 use hay_common::model::Durability;
 use hay_common::random::Random;
-use hay_common::work;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, StorageHelper};
 use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
 
@@ -72,7 +71,7 @@ pub async fn go_on_alone(
     let durability = Durability::Async;
     let config = GroupConfig { member: None, durability, ..GroupConfig::sole(group, dir, cluster) };
     let (opening, on, random) = (config.clone(), disk.clone(), system_random(dir)?);
-    let opened = work::blocking(disk.as_ref(), move || open(&opening, machine, on, random)).await;
+    let opened = hay_blocking::blocking(disk.as_ref(), move || open(&opening, machine, on, random)).await;
     let opened = opened.map_err(|error| raft_failed(group, &error))??;
     let last = opened.log.shared.index.lock().last();
     let done = match last {

@@ -5,15 +5,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hay_blocking::Orders;
 use hay_common::disk::is_full;
-use hay_common::limits::{ENTRIES_APPLIED_AT_ONCE, LOG_ROOM_CHECK, SNAPSHOT_ROOM_CHECK};
-use hay_common::work::{self, Orders};
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
+use crate::limits::{ENTRIES_APPLIED_AT_ONCE, LOG_ROOM_CHECK, SNAPSHOT_ROOM_CHECK};
 use crate::machine::{StateError, StateMachine};
 use crate::room::Room;
 use crate::snapshot::{PublishError, Published, SnapshotDir, Snapshots};
@@ -290,7 +290,7 @@ impl RaftStateMachine<Types> for Applier {
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotDir>, StorageError> {
         let snapshots = self.snapshots.clone();
         let on = snapshots.disk().clone();
-        let made = work::blocking(on.as_ref(), move || snapshots.incoming()).await;
+        let made = hay_blocking::blocking(on.as_ref(), move || snapshots.incoming()).await;
         let made = made.map_err(|e| AnyError::new(&e)).and_then(|made| made.map_err(|e| AnyError::new(&e)));
         made.map(|dir| Box::new(SnapshotDir::Incoming(Arc::new(dir))))
             .map_err(|e| StorageIOError::write_snapshot(None, e).into())

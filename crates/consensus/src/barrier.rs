@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{READ_CONFIRM_TIMEOUT, READS_WAITING_MAX};
 use openraft::error::{CheckIsLeaderError, RaftError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::{Leader, ReadError};
+use crate::limits::{READ_CONFIRM_TIMEOUT, READS_WAITING_MAX};
 use crate::types::Raft;
 
 pub(crate) type WaitingRead = oneshot::Sender<Result<(), ReadError>>;

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits;
+use hay_common::limits::{LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
 use hay_common::model::Durability;
+
+use crate::limits::SNAPSHOT_EVERY_LOG_BYTES;
 
 /// Election ranges that differ.
 const ELECTION_SLOTS: usize = 8;
@@ -83,9 +85,9 @@ impl GroupConfig {
             name: name.to_owned(),
             state_version: 1,
             durability: Durability::Sync,
-            segment_bytes: limits::LOG_SEGMENT_BYTES,
-            snapshot_every_entries: limits::SNAPSHOT_EVERY_ENTRIES,
-            snapshot_every_bytes: limits::SNAPSHOT_EVERY_LOG_BYTES,
+            segment_bytes: LOG_SEGMENT_BYTES,
+            snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
+            snapshot_every_bytes: SNAPSHOT_EVERY_LOG_BYTES,
             heartbeat: Duration::from_millis(200),
             election_min: Duration::from_millis(650),
             election_max: Duration::from_millis(1_000),

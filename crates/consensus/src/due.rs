@@ -1,13 +1,12 @@
 //! Asks for what is due: a snapshot, once enough bytes of log have come since the last one, however few entries they are; and that the log
-//! goes below it, as far as nobody needs it any more (decision 0087).
+//! goes below it, as far as nobody needs it any more (docs/design/consensus.md).
 
 use std::sync::atomic::Ordering;
 
-use hay_common::limits::{
-    LOG_HELD_BYTES_MAX, LOG_HELD_ENTRIES_MAX, RAFT_SNAPSHOT_STALL, SNAPSHOT_EVERY_ENTRIES,
-};
+use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use openraft::{BasicNode, RaftMetrics};
 
+use crate::limits::{LOG_HELD_BYTES_MAX, LOG_HELD_ENTRIES_MAX, RAFT_SNAPSHOT_STALL};
 use crate::log::LogHandle;
 use crate::members::Members;
 use crate::types::Raft;

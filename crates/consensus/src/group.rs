@@ -7,8 +7,6 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use hay_common::disk::DirLock;
 use hay_common::ids::MemberId;
-use hay_common::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY};
-use hay_common::work;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -16,6 +14,7 @@ use tokio::task::JoinHandle;
 use crate::apply::{Applier, Reached};
 use crate::barrier::WaitingRead;
 use crate::error::{Leader, MembersError, ProposeError, ReadError, Refusal, ShutdownError};
+use crate::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY};
 use crate::log::{LogHandle, Request};
 use crate::members::Members;
 use crate::network::{Contacts, Network};
@@ -326,7 +325,7 @@ impl Group {
 
 pub(crate) async fn stop_owners(log: LogHandle, applier: Applier) {
     let disk = log.disk.clone();
-    let stopped = work::blocking(disk.as_ref(), move || {
+    let stopped = hay_blocking::blocking(disk.as_ref(), move || {
         applier.stop();
         log.stop();
     });

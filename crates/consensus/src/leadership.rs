@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use hay_common::limits::RAFT_BACKOFF_MAX;
 use openraft::RaftMetrics;
 use tokio::sync::watch;
 
 use crate::error::MembersError;
+use crate::limits::RAFT_BACKOFF_MAX;
 use crate::members::Members;
 use crate::types::{Batch, Raft};
 

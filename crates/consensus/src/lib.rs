@@ -19,6 +19,7 @@ mod group;
 pub mod grpc;
 mod identity;
 mod leadership;
+mod limits;
 mod log;
 mod machine;
 mod members;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::ids::MemberId;
-use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RAFT_MEMBERS_MAX, RAFT_PROMOTE_LAG_MAX};
+use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RAFT_PROMOTE_LAG_MAX};
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
 use crate::error::{Leader, MembersError};
+use crate::limits::RAFT_MEMBERS_MAX;
 use crate::network::Contacts;
 use crate::types::Raft;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits::{RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX, RAFT_FORMATION_TIMEOUT, RPC_TIMEOUT};
+use hay_common::limits::RPC_TIMEOUT;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use openraft::BasicNode;
@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 
 use crate::candidacy::{is_blocked, without_log};
 use crate::formation::{Description, Formed};
+use crate::limits::{RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX, RAFT_FORMATION_TIMEOUT};
 use crate::transfer;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
 use crate::types::{LogId, Types, Vote};

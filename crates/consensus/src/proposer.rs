@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use hay_common::limits::{
-    PROPOSAL_BYTES_MAX, PROPOSAL_COMMANDS_MAX, PROPOSAL_LOST_GRACE, PROPOSAL_TIMEOUT, PROPOSALS_IN_FLIGHT,
-};
+use hay_common::limits::{PROPOSAL_COMMANDS_MAX, PROPOSAL_TIMEOUT};
 use metrics::Counter;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::error::{Leader, ProposeError};
+use crate::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_LOST_GRACE, PROPOSALS_IN_FLIGHT};
 use crate::types::{Batch, Raft, Tie, Types};
 
 type WriteError = RaftError<u64, ClientWriteError<u64, openraft::BasicNode>>;

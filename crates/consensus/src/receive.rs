@@ -6,16 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits::{
-    RAFT_APPENDS_WAITING_MAX, RAFT_CALLS_WAITING_MAX, RAFT_SNAPSHOT_ALIVE, RAFT_SNAPSHOT_STALL,
-    RPC_STREAM_DEPTH,
-};
-use hay_common::work;
+use hay_common::limits::RPC_STREAM_DEPTH;
 use openraft::storage::Snapshot;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::error::Refusal;
 use crate::formation::{Description, Formation, Formed, Held};
+use crate::limits::{
+    RAFT_APPENDS_WAITING_MAX, RAFT_CALLS_WAITING_MAX, RAFT_SNAPSHOT_ALIVE, RAFT_SNAPSHOT_STALL,
+};
 use crate::members::Members;
 use crate::snapshot::{SnapshotDir, Snapshots};
 use crate::transfer::{self, Arrived};
@@ -201,7 +200,7 @@ impl Receiver {
         let failed = |e: &dyn std::error::Error| TransportError::Unreachable(e.to_string());
         let snapshots = self.snapshots.clone();
         let on = snapshots.disk().clone();
-        let made = work::blocking(on.as_ref(), move || snapshots.incoming()).await;
+        let made = hay_blocking::blocking(on.as_ref(), move || snapshots.incoming()).await;
         let dir = made.map_err(|e| failed(&e))?;
         let dir = dir.map_err(|e| failed(&e))?;
         // The sender need not read every one of them.

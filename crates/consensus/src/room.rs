@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use hay_common::disk::is_full;
-use hay_common::limits::LOG_ROOM_CHECK;
+
+use crate::limits::LOG_ROOM_CHECK;
 
 /// What the parts of one group know of the room on its disk.
 #[derive(Debug, Default)]

@@ -11,12 +11,9 @@ use futures::future::BoxFuture;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{DirLock, SharedDisk};
 use hay_common::ids::MemberId;
-use hay_common::limits::{
-    LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, PROPOSALS_WAITING_MAX, RAFT_PEERS_MAX, READS_WAITING_MAX,
-};
+use hay_common::limits::PROPOSALS_WAITING_MAX;
 use hay_common::model::Durability;
 use hay_common::random::{SharedRandom, SystemRandom};
-use hay_common::work;
 use openraft::{BasicNode, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -30,6 +27,7 @@ use crate::error::StartError;
 use crate::formation::{Formation, FormationId, Formed, Forming};
 use crate::group::{Group, Inner, stop_owners, sync_now_and_then};
 use crate::leadership::Leadership;
+use crate::limits::{LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, RAFT_PEERS_MAX, READS_WAITING_MAX};
 use crate::log::{LogHandle, LogStore};
 use crate::machine::StateMachine;
 use crate::members::Members;
@@ -80,7 +78,7 @@ async fn bring_up(
     let opened = {
         let (config, disk, random) = (config.clone(), deps.disk.clone(), deps.random.clone());
         let on = disk.clone();
-        work::blocking(on.as_ref(), move || open(&config, machine, disk, random)).await
+        hay_blocking::blocking(on.as_ref(), move || open(&config, machine, disk, random)).await
     };
     let opened = opened.map_err(|e| raft_failed(&config.name, &e))??;
     let Opened { lock, log, applier, member, formed, snapshots, empty } = opened;

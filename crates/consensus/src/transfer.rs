@@ -12,7 +12,7 @@ pub(crate) use send::{await_done, read_parts};
 
 use std::path::{Component, Path, PathBuf};
 
-use hay_common::limits::RAFT_SNAPSHOT_NAME_BYTES_MAX;
+use crate::limits::RAFT_SNAPSHOT_NAME_BYTES_MAX;
 
 /// The running checksum over all files.
 fn add_file(crc: u32, name: &str, length: u64, file_crc: u32) -> u32 {

@@ -42,7 +42,7 @@ impl Batch {
 /// - Whether it reached a log. The library gives one answer where nothing was done and where an entry was written and then
 ///   replaced; only the former may be called undone, for another member may still hold it.
 /// - The replies, as soon as there are any. The library passes them on too, but not while it waits for a sync, and the next
-///   one has mostly begun by then (decision 0073).
+///   one has mostly begun by then (docs/design/metadata.md).
 #[derive(Clone, Default)]
 pub(crate) struct Tie(Option<Arc<Ends>>);
 

@@ -6,11 +6,11 @@
 //! ```
 
 use bytes::{Buf, Bytes};
-use hay_common::limits::LOG_RECORD_BYTES_MAX;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::LOG_RECORD_BYTES_MAX;
 use crate::log::payload;
 use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote};
 

@@ -6,6 +6,7 @@ mod checkpoint;
 mod codec;
 mod head;
 mod index;
+mod limits;
 mod needle;
 mod record;
 mod replay;

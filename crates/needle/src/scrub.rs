@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use hay_common::ids::{Incarnation, VolumeId};
-use hay_common::limits::{DAMAGED_NEEDLES_MAX, VOLUME_BYTES_MAX};
+use hay_common::limits::VOLUME_BYTES_MAX;
 
 use crate::ALIGN_BYTES;
 use crate::codec::{Fields, push_crc};
 use crate::head::{Head, Unfit};
+use crate::limits::DAMAGED_NEEDLES_MAX;
 
 const MAGIC: [u8; 8] = *b"HAYSCRUB";
 const VERSION: u16 = 1;

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use hay_common::audit::{Chain, Head, Part, Sealed, Stream};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
+use hay_namespace::audit::query::{AuditPage, AuditQuery};
 use hay_proto::convert::WireId;
 use hay_proto::v1;
 
 use super::inbound;
 use crate::TokenHash;
-use crate::namespace::audit::query::{AuditPage, AuditQuery};
 
 /// Bytes of a place in the log: a tenant, a stream, a number.
 const PLACE_BYTES: usize = 16 + 1 + 8;

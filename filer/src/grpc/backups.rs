@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::error::Failure;
 use hay_common::ids::BackupId;
+use hay_namespace::backup::Kept;
 use hay_proto::convert::{WireId, required};
 use hay_proto::v1::{self, backups_request};
 
 use super::inbound;
-use crate::namespace::backup::Kept;
 use crate::server::Filer;
 use crate::server::backup::{Rows, Source};
 use crate::store::Exported;

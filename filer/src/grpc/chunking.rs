@@ -3,11 +3,10 @@
 use hay_common::chunking::Chunking;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
+use hay_namespace::chunking::{ChunkingAtPath, SetChunking};
+use hay_namespace::schema::said::Said;
 use hay_proto::convert::{WireId, chunking, text};
 use hay_proto::v1;
-
-use crate::namespace::chunking::{ChunkingAtPath, SetChunking};
-use crate::schema::said::Said;
 
 /// What is said of a directory.
 pub(super) fn set(wanted: v1::SetChunking) -> Result<SetChunking, Failure> {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};
+use hay_namespace::encryption::query::{Borrowed, ClusterEncryption, TreeEncryption};
+use hay_namespace::encryption::{KeepKeys, Reopened, Rewrapped, SetEncryption};
+use hay_namespace::schema::encryption::Said;
 use hay_proto::convert::{ConvertError, WireId, encryption, required, text};
 use hay_proto::v1::{self, keep_keys_request::Ask};
 
-use crate::namespace::encryption::query::{Borrowed, ClusterEncryption, TreeEncryption};
-use crate::namespace::encryption::{KeepKeys, Reopened, Rewrapped, SetEncryption};
-use crate::schema::encryption::Said;
 use crate::server::encryption::{KeysFound, KeysWanted};
 
 /// What is said of a directory.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::error::Failure;
+use hay_namespace::command::Caller;
+use hay_namespace::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, Told};
+use hay_namespace::schema::values::{FileSummary, TreeChange};
 use hay_proto::convert::{WireId, array, text};
 use hay_proto::v1::{self, changes_request};
 
 use super::inbound;
-use crate::namespace::command::Caller;
-use crate::namespace::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, Told};
-use crate::schema::values::{FileSummary, TreeChange};
 
 /// Who asks for which changes, and how long he waits for one.
 pub(super) fn query(request: v1::ChangesRequest) -> Result<(Caller, ChangesQuery, Duration), Failure> {

@@ -3,21 +3,22 @@
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, SessionId, TenantId};
-use hay_common::limits::{RENAME_AT_ONCE_MAX, STAGED_BYTES_MAX};
+use hay_common::limits::RENAME_AT_ONCE_MAX;
 use hay_common::model::{Copy, Location};
+use hay_namespace::command::{
+    Action, AddReferences, Caller, ChunkRef, ClientCommand, Condition, Delete, Idempotency, MakeDirectory,
+    NewContent, PutFile, Rename, TokenHash,
+};
+use hay_namespace::compose::{Compose, Original};
+use hay_namespace::path::PathError;
+use hay_namespace::query::{ListQuery, WantedChunks};
+use hay_namespace::refused::{Coming, Discard};
+use hay_namespace::staging::PutStaged;
 use hay_proto::convert::{ConvertError, WireId, array, codec, optional, pairs, required};
 use hay_proto::v1;
 
 use super::{permissions, shares, tenants, uploads};
-use crate::namespace::command::{
-    Action, AddReferences, Caller, ChunkRef, ClientCommand, Condition, Delete, Idempotency, MakeDirectory,
-    NewContent, PutFile, Rename, TokenHash,
-};
-use crate::namespace::compose::{Compose, Original};
-use crate::namespace::path::PathError;
-use crate::namespace::query::{ListQuery, WantedChunks};
-use crate::namespace::refused::{Coming, Discard};
-use crate::namespace::staging::PutStaged;
+use crate::limits::STAGED_BYTES_MAX;
 use crate::server::core::{ResolveItem, Sent};
 
 /// Who calls, where no tree matters.

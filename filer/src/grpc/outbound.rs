@@ -4,18 +4,18 @@ use hay_client::filer::{ContentsChecked, Merging, Reconciling, Unread, VolumeChe
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
 use hay_common::model::EntryInfo;
+use hay_namespace::collect::Garbage;
+use hay_namespace::command::{Action, PutFile, TokenHash};
+use hay_namespace::compose::Compose;
+use hay_namespace::query::WhoIs;
+use hay_namespace::schema::values::{Answer, CollectedRow, Content, EntryRow, Role, StagingRow};
+use hay_namespace::shares::{Sharing, SharingChange};
+use hay_namespace::staging::PutStaged;
+use hay_namespace::uploads::{BeginUpload, JoinUploads, Uploading};
 use hay_proto::convert::WireId;
 use hay_proto::v1;
 
 use super::shares;
-use crate::namespace::collect::Garbage;
-use crate::namespace::command::{Action, PutFile, TokenHash};
-use crate::namespace::compose::Compose;
-use crate::namespace::query::WhoIs;
-use crate::namespace::shares::{Sharing, SharingChange};
-use crate::namespace::staging::PutStaged;
-use crate::namespace::uploads::{BeginUpload, JoinUploads, Uploading};
-use crate::schema::values::{Answer, CollectedRow, Content, EntryRow, Role, StagingRow};
 use crate::server::core::{Resolved, Sent};
 use crate::server::{Collecting, Stage};
 

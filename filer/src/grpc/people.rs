@@ -3,15 +3,15 @@
 use hay_common::error::Failure;
 use hay_common::identity::Identity;
 use hay_common::ids::{PrincipalId, TenantId};
+use hay_namespace::command::TokenHash;
+use hay_namespace::people::query::{PeoplePage, Person, WhichPeople};
+use hay_namespace::people::{Named, PeopleChange};
+use hay_namespace::schema::people::IdentityRow;
+use hay_namespace::schema::values::{Role, Sort};
 use hay_proto::convert::{WireId, required};
 use hay_proto::v1::{self, list_people_request::Which, people::Change};
 
 use super::inbound;
-use crate::namespace::command::TokenHash;
-use crate::namespace::people::query::{PeoplePage, Person, WhichPeople};
-use crate::namespace::people::{Named, PeopleChange};
-use crate::schema::people::IdentityRow;
-use crate::schema::values::{Role, Sort};
 use crate::server::people::WantedPeople;
 
 /// A user or a group by its name.

@@ -2,14 +2,14 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::PrincipalId;
+use hay_namespace::command::Caller;
+use hay_namespace::permissions::query::{GrantInfo, WhichGrants};
+use hay_namespace::permissions::{Grantee, Permit, PermitChange};
 use hay_permissions::Relation;
 use hay_proto::convert::{WireId, optional, required, text};
 use hay_proto::v1::{self, permissions_request::Ask, permit};
 
 use super::{inbound, people, spaces};
-use crate::namespace::command::Caller;
-use crate::namespace::permissions::query::{GrantInfo, WhichGrants};
-use crate::namespace::permissions::{Grantee, Permit, PermitChange};
 use crate::server::permissions::{Asked, Told};
 
 pub(super) fn relation(name: &str) -> Result<Relation, Failure> {

@@ -5,6 +5,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ContentHash, ManifestId, SessionId, VolumeId};
 use hay_common::model::Durability;
 use hay_consensus::grpc::{changed_out, members_out, wanted_change};
+use hay_namespace::query::Sums;
 use hay_proto::convert::{WireId, array, required, text};
 use hay_proto::rpc::{to_status, with_leader};
 use hay_proto::v1::{self, encryption_request::Ask};
@@ -15,7 +16,6 @@ use super::{
     uploads, usage,
 };
 use crate::TokenHash;
-use crate::namespace::query::Sums;
 use crate::server::Filer;
 use crate::server::core::{Begun, within_batch};
 

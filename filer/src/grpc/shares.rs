@@ -2,15 +2,16 @@
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, ImportId, ShareId, TenantId};
-use hay_common::limits::{IMPORT_AT_ONCE_MAX, IMPORTED_AT_ONCE, SHARE_WRONG_PASSWORDS_MAX};
+use hay_namespace::command::Caller;
+use hay_namespace::limits::{IMPORT_AT_ONCE_MAX, SHARE_WRONG_PASSWORDS_MAX};
+use hay_namespace::links::CreateLink;
+use hay_namespace::schema::shares::{Hidden, ShareRow, SharingAnswer};
+use hay_namespace::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 use hay_proto::convert::{ConvertError, WireId, array, optional, required, text};
 use hay_proto::v1::{self, sharing::Change};
 
 use super::{inbound, permissions};
-use crate::namespace::command::Caller;
-use crate::namespace::links::CreateLink;
-use crate::namespace::shares::{CreateShare, ImportShared, Sharing, SharingChange};
-use crate::schema::shares::{Hidden, ShareRow, SharingAnswer};
+use crate::limits::IMPORTED_AT_ONCE;
 
 /// A change of what is shared, or an import.
 pub(super) fn sharing(wanted: v1::Sharing) -> Result<Sharing, Failure> {

@@ -2,14 +2,14 @@
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
+use hay_namespace::schema::spaces::MemberRow;
+use hay_namespace::spaces::query::{SpaceInfo, WhichSpaces};
+use hay_namespace::spaces::{ChangeSpace, NewMember, NewSpace, SpaceDeed};
 use hay_permissions::Relation;
 use hay_proto::convert::{WireId, required};
 use hay_proto::v1::{self, change_namespace::Deed};
 
 use super::{inbound, permissions, tenants};
-use crate::namespace::spaces::query::{SpaceInfo, WhichSpaces};
-use crate::namespace::spaces::{ChangeSpace, NewMember, NewSpace, SpaceDeed};
-use crate::schema::spaces::MemberRow;
 
 fn seed(field: &'static str, given: Option<v1::IdSeed>) -> Result<u128, Failure> {
     let v1::IdSeed { high, low } = required(field, given)?;

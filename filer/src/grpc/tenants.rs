@@ -3,15 +3,15 @@
 use hay_common::charging::UnknownCharging;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, KeyId, PrincipalId, TenantId};
-use hay_common::limits::SEALED_SECRET_BYTES_MAX;
+use hay_namespace::command::{Administer, Change, TokenHash};
+use hay_namespace::schema::values::{Access, Quota, Sealed, UsageRow};
+use hay_namespace::tenants::query::{KeyInfo, TenantInfo, WhichTenants};
+use hay_namespace::tenants::{NewKey, NewSecret};
 use hay_proto::convert::{WireId, array, required};
 use hay_proto::v1::{self, administer, list_tenants_request::Which};
 
 use super::{chunking, encryption, inbound, people, spaces};
-use crate::namespace::command::{Administer, Change, TokenHash};
-use crate::namespace::tenants::query::{KeyInfo, TenantInfo, WhichTenants};
-use crate::namespace::tenants::{NewKey, NewSecret};
-use crate::schema::values::{Access, Quota, Sealed, UsageRow};
+use crate::limits::SEALED_SECRET_BYTES_MAX;
 
 fn secret(token_hash: &[u8], given: v1::KeySecret) -> Result<NewSecret, Failure> {
     if given.sealed.len() > SEALED_SECRET_BYTES_MAX {

@@ -2,17 +2,17 @@
 
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, ManifestId, PrincipalId, UploadId};
+use hay_namespace::command::Caller;
+use hay_namespace::schema::uploads::{Arrival, UploadDoneRow};
+use hay_namespace::schema::values::Answer;
+use hay_namespace::uploads::query::{ChunksPage, Found, Run, Upload};
+use hay_namespace::uploads::{
+    Arrived, BeginUpload, CompleteCut, CompleteUpload, JoinUploads, JoinedPart, Seen, TakeChunks, Uploading,
+};
 use hay_proto::convert::{ConvertError, WireId, array, name_values, optional, required, text};
 use hay_proto::v1::{self, complete_cut, put_file, upload_done, uploading::Change, uploads_request::Ask};
 
 use super::{inbound, outbound};
-use crate::namespace::command::Caller;
-use crate::namespace::uploads::query::{ChunksPage, Found, Run, Upload};
-use crate::namespace::uploads::{
-    Arrived, BeginUpload, CompleteCut, CompleteUpload, JoinUploads, JoinedPart, Seen, TakeChunks, Uploading,
-};
-use crate::schema::uploads::{Arrival, UploadDoneRow};
-use crate::schema::values::Answer;
 use crate::server::uploads::{Asked, Told};
 
 /// What is done with an upload.

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use hay_common::error::Failure;
 use hay_common::ids::ContentHash;
+use hay_namespace::charging::contents::{ContentReport, Referring};
+use hay_namespace::charging::report::{Period, UsageReport};
+use hay_namespace::charging::shared::{SharedContent, SharedQuery};
+use hay_namespace::schema::charging::{ChargingRow, Day, Side};
 use hay_proto::convert::{ConvertError, WireId, optional, required};
 use hay_proto::v1::{self, usage_request::Ask};
 
 use super::inbound;
-use crate::namespace::charging::contents::{ContentReport, Referring};
-use crate::namespace::charging::report::{Period, UsageReport};
-use crate::namespace::charging::shared::{SharedContent, SharedQuery};
-use crate::schema::charging::{ChargingRow, Day, Side};
 use crate::server::core::Core;
 
 /// Answers what is asked.

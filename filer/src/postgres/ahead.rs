@@ -1,13 +1,13 @@
-//! What a transaction will want to read: see [`crate::namespace::ahead`].
+//! What a transaction will want to read: see [`hay_namespace::ahead`].
 
 use std::collections::BTreeSet;
 
 use hay_common::ids::TenantId;
 
-pub(super) use crate::namespace::ahead::client;
-use crate::namespace::ahead::of_action;
-use crate::namespace::command::{ChunkRef, ClientCommand, Proposal};
-use crate::schema::keys::{self, Key};
+pub(super) use hay_namespace::ahead::client;
+use hay_namespace::ahead::of_action;
+use hay_namespace::command::{ChunkRef, ClientCommand, Proposal};
+use hay_namespace::schema::keys::{self, Key};
 
 /// Keys that commands in the trees of these tenants will look for.
 pub(super) fn wanted<'p>(commands: impl Iterator<Item = (&'p Proposal, Option<TenantId>)>) -> BTreeSet<Key> {

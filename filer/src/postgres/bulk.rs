@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use deadpool_postgres::ClientWrapper;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ClusterId;
+use hay_namespace::rows::{Rows, RowsError};
+use hay_namespace::schema::keys::Key;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
@@ -15,8 +17,6 @@ use super::tables;
 use super::transaction::write;
 use super::turn::Turn;
 use super::{Address, Failed, OpenError, migrations};
-use crate::namespace::rows::{Rows, RowsError};
-use crate::schema::keys::Key;
 
 /// Filers that said within this time that they are there.
 const AT_WORK: &str =

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use hay_namespace::rows::RowsError;
+use hay_namespace::schema::keys::{self, Family, Key};
+use hay_namespace::schema::values::{Counters, LogTimeRow, Row, SessionRow};
+
 use super::counters;
 use super::rows::Known;
 use super::statements::Statement;
 use super::tables::{Table, table_of};
 use super::turn::Turn;
 use super::value::Value;
-use crate::namespace::rows::RowsError;
-use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{Counters, LogTimeRow, Row, SessionRow};
 
 /// Rows to set, and keys (with `None`) to remove.
 pub(super) type Changes = BTreeMap<Key, Option<Vec<u8>>>;

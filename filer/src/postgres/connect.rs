@@ -9,10 +9,6 @@ use std::sync::Arc;
 use deadpool_postgres::{
     ClientWrapper, Hook, HookError, Manager, ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime,
 };
-use hay_common::limits::{
-    POSTGRES_CONNECT_TIMEOUT, POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
-    POSTGRES_KEEPALIVE_RETRIES, POSTGRES_STATEMENT_TIMEOUT,
-};
 use hay_common::model::Durability;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -20,6 +16,11 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio_postgres::NoTls;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::limits::{
+    POSTGRES_CONNECT_TIMEOUT, POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
+    POSTGRES_KEEPALIVE_RETRIES, POSTGRES_STATEMENT_TIMEOUT,
+};
 
 /// Why a database can't even be asked.
 #[derive(Debug, thiserror::Error)]

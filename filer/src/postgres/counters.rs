@@ -4,12 +4,12 @@
 //! what counts is their sum. A command that runs beside others is shown counters that stand far from zero and keeps the difference that
 //! it made: no command of a tenant decides by them.
 
+use hay_namespace::rows::RowsError;
+use hay_namespace::schema::values::Counters;
 use tokio_postgres::Row as SqlRow;
 
 use super::statements::{Statement, engine};
 use super::value::Value;
-use crate::namespace::rows::RowsError;
-use crate::schema::values::Counters;
 
 const NAMES: [&str; 9] = [
     "contents_owned",

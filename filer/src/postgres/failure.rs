@@ -3,10 +3,9 @@
 use std::error::Error as _;
 
 use hay_common::error::{ErrorCode, Failure};
+use hay_namespace::rows::RowsError;
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
-
-use crate::namespace::rows::RowsError;
 
 /// Why a transaction came to nothing.
 #[derive(Debug)]

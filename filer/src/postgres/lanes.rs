@@ -3,14 +3,15 @@
 use std::collections::VecDeque;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{POSTGRES_COMMANDS_MAX, PROPOSALS_WAITING_MAX};
+use hay_common::limits::PROPOSALS_WAITING_MAX;
+use hay_namespace::command::Reply;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::lease::Fence;
 use super::transaction::Asked;
 use super::turn::{LANES, Turn};
-use crate::namespace::command::Reply;
+use crate::limits::POSTGRES_COMMANDS_MAX;
 
 /// A command, and who waits for what it gives.
 pub(super) struct Waiting {

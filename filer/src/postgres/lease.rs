@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use deadpool_postgres::ClientWrapper;
 use hay_common::ids::MemberId;
-use hay_common::limits::{POSTGRES_LEASE, POSTGRES_LEASE_RENEWED};
 use hay_consensus::GroupMember;
 use tokio::sync::watch;
 use tokio_postgres::{Error, Row};
@@ -21,6 +20,7 @@ use super::failure::{Failed, told};
 use super::rows::ask;
 use super::statements::Statement;
 use super::value::Value;
+use crate::limits::{POSTGRES_LEASE, POSTGRES_LEASE_RENEWED};
 
 /// Takes the lease from another filer once it is over, and once no transaction is under way that shows it: `FOR UPDATE` waits for these. To change
 /// the row would not, since its key stays. The update then counts for as much as that lock: whoever began before, and sees the row as it was,

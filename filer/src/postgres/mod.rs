@@ -37,15 +37,15 @@ use deadpool_postgres::{Object, Pool};
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, TenantId};
-use hay_common::limits::{
-    HOT_ROWS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX, PROPOSAL_TIMEOUT,
-};
+use hay_common::limits::PROPOSAL_TIMEOUT;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
+
+use crate::limits::{HOT_ROWS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
 
 pub(crate) use self::bulk::{Bulk, Holds};
 use self::connect::worked_on;
@@ -56,15 +56,16 @@ use self::lease::Fence;
 pub(crate) use self::lease::Standing;
 use self::rows::Moment;
 pub use self::shared::{SharedContent, StepError, Steps};
+use hay_namespace::apply::Refusal;
+use hay_namespace::audit::GuestRead;
+use hay_namespace::command::{Action, Op, Proposal, Reply, TokenHash};
+use hay_namespace::rows::{Rows, RowsError, read};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::{STATE_VERSION, TokenRow};
+
 use self::transaction::{AS_DURABLE, Asked, Isolation, Replies, Transaction};
 use self::turn::{Turn, UNLOCK, lock_to_look};
 use crate::awaited::Awaited;
-use crate::namespace::apply::Refusal;
-use crate::namespace::audit::GuestRead;
-use crate::namespace::command::{Action, Op, Proposal, Reply, TokenHash};
-use crate::namespace::rows::{Rows, RowsError, read};
-use crate::schema::keys;
-use crate::schema::values::{STATE_VERSION, TokenRow};
 use crate::store::to_failure;
 
 /// After so many conflicts a transaction runs alone: then nobody is quicker.

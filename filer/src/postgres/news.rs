@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use deadpool_postgres::ClientWrapper;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
-use hay_common::limits::POSTGRES_STATEMENT_TIMEOUT;
+use hay_namespace::schema::keys::Key;
 
 use super::Postgres;
 use super::bulk::left;
@@ -14,7 +14,7 @@ use super::connect::Lent;
 use super::failure::Failed;
 use super::tables::{Table, table_of};
 use super::value::Value;
-use crate::schema::keys::Key;
+use crate::limits::POSTGRES_STATEMENT_TIMEOUT;
 
 impl Postgres {
     /// Looks how the rows are that somebody waits for: one question for each table that they stand in, however many wait. Where that

@@ -8,7 +8,10 @@ use deadpool_postgres::ClientWrapper;
 use futures::future::try_join_all;
 use futures::{TryStreamExt, join};
 use hay_common::ids::ContentHash;
-use hay_common::limits::{MERGE_COPIES_MAX, POSTGRES_PAGE_ROWS_MAX};
+use hay_namespace::limits::MERGE_COPIES_MAX;
+use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
+use hay_namespace::schema::values::Row;
 use tokio::runtime::Handle;
 use tokio_postgres::{Error, Row as SqlRow};
 
@@ -16,9 +19,7 @@ use super::counters;
 use super::failure::Failed;
 use super::statements::{Statement, engine};
 use super::tables::{Table, pieces, table_of};
-use crate::namespace::rows::{Order, Rows, RowsError, Visit, Walk};
-use crate::schema::keys::{self, Family, ID_BYTES, Key};
-use crate::schema::values::Row;
+use crate::limits::POSTGRES_PAGE_ROWS_MAX;
 
 /// Rows of the first page of a walk: many want no more than one.
 const FIRST_PAGE_ROWS: usize = 8;

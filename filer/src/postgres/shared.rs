@@ -1,6 +1,6 @@
 //! The index of contents that tenants have in common, and the way to it: deploy, fill, write, read.
 //!
-//! Tenants share a content when the merger has joined their copies (decision 0031). Each step is a command of its own and may be repeated;
+//! Tenants share a content when the merger has joined their copies (docs/design/garbage-collection.md). Each step is a command of its own and may be repeated;
 //! filers go on working meanwhile, and follow without a restart.
 
 use deadpool_postgres::ClientWrapper;

@@ -3,14 +3,14 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use hay_namespace::rows::{Order, RowsError};
+use hay_namespace::schema::keys::{self, Family, Key};
+use hay_namespace::schema::values::{Row, SessionRow};
 use tokio_postgres::Row as SqlRow;
 use uuid::Uuid;
 
 use super::tables::{Column, Kind, Table};
 use super::value::Value;
-use crate::namespace::rows::{Order, RowsError};
-use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{Row, SessionRow};
 
 /// Beside a session's row: the last answer that was given in it. See [`latest`].
 const LATEST: &str = " LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = sessions.session_id \

@@ -8,10 +8,12 @@ use std::ops::Range;
 
 use hay_common::ids::{CopyId, EntryId};
 use hay_common::model::{CopyState, Location};
+use hay_namespace::schema::keys::{self, Family, Key};
+use hay_namespace::schema::values::{
+    Content, CopyRow, DecodeRowError, EntryRow, OwnRow, Row, TenantRow, UsageRow,
+};
 
 use super::value::Value;
-use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{Content, CopyRow, DecodeRowError, EntryRow, OwnRow, Row, TenantRow, UsageRow};
 
 /// What a column of a key holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

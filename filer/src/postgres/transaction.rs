@@ -7,6 +7,12 @@ use futures::future::{join_all, try_join_all};
 use futures::{TryStreamExt, join};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, SessionId, TenantId};
+use hay_namespace::apply::apply;
+use hay_namespace::command::{Action, Op, Proposal, Reply};
+use hay_namespace::rows::{Batch, RowsError};
+use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
+use hay_namespace::schema::values::{OwnRow, Row, SessionRow};
+use hay_namespace::shares::SharingChange;
 use tokio::runtime::Handle;
 
 use super::ahead::{client, new_copies, wanted};
@@ -20,12 +26,6 @@ use super::statements::{Statement, engine, latest};
 use super::tables::table_of;
 use super::turn::{Turn, UNLOCK};
 use super::value::Value;
-use crate::namespace::apply::apply;
-use crate::namespace::command::{Action, Op, Proposal, Reply};
-use crate::namespace::rows::{Batch, RowsError};
-use crate::namespace::shares::SharingChange;
-use crate::schema::keys::{self, Family, ID_BYTES, Key};
-use crate::schema::values::{OwnRow, Row, SessionRow};
 
 /// Asks which answers were given in sessions, and which was the last.
 const ANSWERED: &str = "SELECT asked.session_id, asked.sequence, said.value, latest.sequence, latest.at_ms \

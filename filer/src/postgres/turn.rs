@@ -7,7 +7,7 @@
 //! 2. that of its lane: commands of one tenant stand in one lane, in whichever filer they come, and wait there for each other instead of
 //!    failing each other.
 //!
-//! That the outcome is right is for the most part not their doing, but that of the isolation (decision 0045): they spare the database work
+//! That the outcome is right is for the most part not their doing, but that of the isolation (docs/design/postgresql.md): they spare the database work
 //! that it would undo. Only what is known of sessions rests on them.
 
 use hay_common::ids::TenantId;

@@ -1,11 +1,11 @@
-//! Whether who stores something may count on what other tenants have: see [`crate::namespace::across`].
+//! Whether who stores something may count on what other tenants have: see [`hay_namespace::across`].
 
 use hay_common::error::Failure;
+use hay_namespace::across::{SINCE, are_there, counts_on_others};
+use hay_namespace::command::{Caller, NewContent, Op};
 
 use super::agreement::look;
 use super::core::Core;
-use crate::namespace::across::{SINCE, are_there, counts_on_others};
-use crate::namespace::command::{Caller, NewContent, Op};
 use crate::store::Effort;
 
 impl Core {

@@ -1,13 +1,13 @@
-//! Which version of what commands do is in use: a newer one through the log, once all filers know it (decision 0053).
+//! Which version of what commands do is in use: a newer one through the log, once all filers know it (docs/design/metadata.md).
 
 use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
+use hay_namespace::apply::{Applied, Refusal, version_in_use};
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::rows::Rows;
 
 use super::core::{Core, unexpected};
-use crate::namespace::apply::{Applied, Refusal, version_in_use};
-use crate::namespace::command::{Op, Reply};
-use crate::namespace::rows::Rows;
 use crate::store::Effort;
 
 /// Looks which version is in use, for a filer that knows versions up to `known`.

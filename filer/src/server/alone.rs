@@ -6,13 +6,12 @@ use hay_common::clock::Clock;
 use hay_common::disk::SharedDisk;
 use hay_common::limits::MIB;
 use hay_common::random::Random;
-use hay_common::work;
 use hay_consensus::{GoingOn, Survivor};
+use hay_namespace::apply::{Refusal, log_time};
+use hay_namespace::command::{Op, Proposal, encode};
 
 use super::restored::begun_anew;
 use super::{CACHE_SIZE_MB_DEFAULT, StartError};
-use crate::namespace::apply::{Refusal, log_time};
-use crate::namespace::command::{Op, Proposal, encode};
 use crate::store::{self, Effort};
 
 /// Has the filer in `dir`, which must not run, be the only one of its group; without `going_on`, which gives randomness and time, it only
@@ -31,8 +30,10 @@ pub async fn go_on_alone(
     let mode = store::mode_of(dir, disk.as_ref()).map_err(store::OpenStoreError::from)?;
     let none = || hay_consensus::StartError::Config(format!("{} holds no metadata", dir.display()));
     let (mode, on, at) = (mode.ok_or_else(none)?, disk.clone(), dir.to_owned());
-    let opened =
-        work::blocking(disk.as_ref(), move || store::open(&at, mode, CACHE_SIZE_MB_DEFAULT * MIB, on)).await;
+    let opened = hay_blocking::blocking(disk.as_ref(), move || {
+        store::open(&at, mode, CACHE_SIZE_MB_DEFAULT * MIB, on)
+    })
+    .await;
     let (machine, reader) = opened.map_err(|error| failed(error.to_string()))??;
     let going_on = match going_on {
         None => None,

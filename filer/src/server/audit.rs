@@ -8,23 +8,23 @@ use futures::future::try_join_all;
 use hay_common::audit::{Action, Chain, Denials, Outcome};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
-use hay_common::limits::{
-    AUDIT_CHAINS_AT_ONCE, AUDIT_DENIALS_EVERY, AUDIT_DENIALS_GATHERED, AUDIT_DENIALS_KEPT_MAX,
-    AUDIT_DENIALS_LAST_WAIT, AUDIT_FORGOTTEN_MAX, AUDIT_HEADS_EVERY, AUDIT_READ_AGAIN, AUDIT_READS_KNOWN_MAX,
-    CHANGES_FORGETS_MAX,
-};
 use hay_common::model::EntryKind;
+use hay_namespace::apply::Refusal;
+use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
+use hay_namespace::audit::{GUESTS_SINCE, ReadBy, SINCE, is_due};
+use hay_namespace::command::{Audited, Op, Reply, TokenHash};
+use hay_namespace::rows::Rows;
 use hay_proto::rpc::request_id;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::core::{Core, ResolveItem, Resolved, unexpected};
 use super::telling::Telling;
-use crate::namespace::apply::Refusal;
-use crate::namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
-use crate::namespace::audit::{GUESTS_SINCE, ReadBy, SINCE, is_due};
-use crate::namespace::command::{Audited, Op, Reply, TokenHash};
-use crate::namespace::rows::Rows;
+use crate::limits::{
+    AUDIT_CHAINS_AT_ONCE, AUDIT_DENIALS_EVERY, AUDIT_DENIALS_GATHERED, AUDIT_DENIALS_KEPT_MAX,
+    AUDIT_DENIALS_LAST_WAIT, AUDIT_FORGOTTEN_MAX, AUDIT_HEADS_EVERY, AUDIT_READ_AGAIN, AUDIT_READS_KNOWN_MAX,
+    CHANGES_FORGETS_MAX,
+};
 use crate::store::Effort;
 
 /// What a filer knows of its audit log.

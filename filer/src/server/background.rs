@@ -5,18 +5,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{FREE_SPACE_CHECK, LOG_TIME_JUMP_MAX, LOG_TIME_TICK};
+use hay_common::limits::FREE_SPACE_CHECK;
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::limits::LOG_TIME_JUMP_MAX;
+use hay_namespace::query::Sums;
+use hay_namespace::rows::{Rows, read};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::Counters;
+use hay_namespace::tenants::query::is_any_deleted;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::core::Core;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Op, Reply};
-use crate::namespace::query::Sums;
-use crate::namespace::rows::{Rows, read};
-use crate::namespace::tenants::query::is_any_deleted;
-use crate::schema::keys;
-use crate::schema::values::Counters;
+use crate::limits::LOG_TIME_TICK;
 use crate::store::Effort;
 
 /// After a command the drainer waits so long for more of them.

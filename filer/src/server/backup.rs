@@ -8,18 +8,20 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::BackupId;
-use hay_common::limits::{BACKUP_PIECE_BYTES, BACKUP_SNAPSHOT_WAIT, BACKUP_UNREAD, BACKUPS_MAX};
+use hay_common::limits::BACKUP_PIECE_BYTES;
 use hay_common::model::Copy;
+use hay_namespace::apply::Refusal;
+use hay_namespace::backup::{Kept, backups};
+use hay_namespace::command::{Op, Reply, TokenHash};
+use hay_namespace::limits::BACKUPS_MAX;
+use hay_namespace::stored_backup::is_in_volumes;
 use parking_lot::Mutex;
 
 use super::Filer;
 use super::background::until_stop;
 use super::core::{Core, unexpected};
 use super::log::Log;
-use crate::namespace::apply::Refusal;
-use crate::namespace::backup::{Kept, backups};
-use crate::namespace::command::{Op, Reply, TokenHash};
-use crate::namespace::stored_backup::is_in_volumes;
+use crate::limits::{BACKUP_SNAPSHOT_WAIT, BACKUP_UNREAD};
 use crate::store::{Effort, Exported, export, export_rows};
 
 /// The file from which a backup is read, in the filer's directory.
@@ -161,7 +163,7 @@ impl Filer {
 
     /// Those of some backups of which all stands in volumes.
     pub(crate) async fn backups_in_volumes(&self, ids: Vec<BackupId>) -> Result<Vec<BackupId>, Failure> {
-        let look = move |rows: &dyn crate::namespace::rows::Rows| -> Result<Vec<BackupId>, Refusal> {
+        let look = move |rows: &dyn hay_namespace::rows::Rows| -> Result<Vec<BackupId>, Refusal> {
             let mut stored = Vec::new();
             for id in &ids {
                 stored.extend(is_in_volumes(rows, *id)?.then_some(*id));
@@ -282,7 +284,7 @@ fn has_room(core: &Core) -> io::Result<()> {
 async fn write(core: &Arc<Core>, path: PathBuf) -> Result<Exported, String> {
     let writer = core.clone();
     let Log::Group(group) = &core.group else {
-        let look = move |rows: &dyn crate::namespace::rows::Rows| -> Result<_, Refusal> {
+        let look = move |rows: &dyn hay_namespace::rows::Rows| -> Result<_, Refusal> {
             path.parent().into_iter().for_each(remove_leftovers);
             Ok(export_rows(rows, &path, &|| has_room(&writer)).map_err(|error| error.to_string()))
         };

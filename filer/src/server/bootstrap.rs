@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use hay_namespace::apply::Applied;
+use hay_namespace::command::{Bootstrap, Bootstrapped, Op, Reply, TokenHash};
+use hay_namespace::rows::{Rows, read};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::{TenantNameRow, TokenRow};
+use hay_namespace::tenants::has_name;
 
 use super::{Filer, core};
-use crate::namespace::apply::Applied;
-use crate::namespace::command::{Bootstrap, Bootstrapped, Op, Reply, TokenHash};
-use crate::namespace::rows::{Rows, read};
-use crate::namespace::tenants::has_name;
-use crate::schema::keys;
-use crate::schema::values::{TenantNameRow, TokenRow};
 use crate::store::Effort;
 
 /// A bootstrap waits so long for a leader, in steps of [`LEADER_PAUSE`].
@@ -83,8 +83,8 @@ fn administers(rows: &dyn Rows, tenant_name: &str, token: &TokenHash) -> Applied
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::namespace::model::{Engine as _, TOKEN, bootstrap, tenant};
-    use crate::namespace::rows::MemoryRows;
+    use hay_namespace::model::{Engine as _, TOKEN, bootstrap, tenant};
+    use hay_namespace::rows::MemoryRows;
 
     #[test]
     fn a_token_without_a_name_is_brought_once_more_and_one_that_was_revoked_is_not() {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::error::Failure;
-use hay_common::limits::CARRIED_AT_ONCE;
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::moves::next_under_way;
+use hay_namespace::rows::Rows;
 
 use super::background::{RETRY_PAUSE, not_leading};
 use super::core::Core;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Op, Reply};
-use crate::namespace::moves::next_under_way;
-use crate::namespace::rows::Rows;
+use crate::limits::CARRIED_AT_ONCE;
 use crate::store::Effort;
 
 /// A look is one seek.

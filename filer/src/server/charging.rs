@@ -9,23 +9,23 @@ use hay_common::audit::Action as Deed;
 use hay_common::charging::Charging;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, TenantId};
-use hay_common::limits::{
-    CHANGES_FORGETS_MAX, METERS_AT_ONCE, RECKON_EVERY, RECKON_LOOK_MAX, RECKON_NOTED_EVERY,
-    RECKON_REST_FACTOR, USAGE_FORGOTTEN_MAX, USAGE_LOOK_EVERY,
-};
+use hay_namespace::apply::{Refusal, log_time};
+use hay_namespace::charging::contents::{ContentReport, content};
+use hay_namespace::charging::reckon::{Page, page};
+use hay_namespace::charging::report::{Period, UsageReport, charging, report};
+use hay_namespace::charging::shared::{SharedContent, SharedQuery, contents};
+use hay_namespace::charging::{Metering, Next, Reckoned, SINCE, behind, is_due, state};
+use hay_namespace::command::{Caller, Op, Reply, TokenHash};
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::charging::{ChargingRow, Place};
 
 use super::agreement::look;
 use super::background::not_leading;
 use super::core::{Core, unexpected};
-use crate::namespace::apply::{Refusal, log_time};
-use crate::namespace::charging::contents::{ContentReport, content};
-use crate::namespace::charging::reckon::{Page, page};
-use crate::namespace::charging::report::{Period, UsageReport, charging, report};
-use crate::namespace::charging::shared::{SharedContent, SharedQuery, contents};
-use crate::namespace::charging::{Metering, Next, Reckoned, SINCE, behind, is_due, state};
-use crate::namespace::command::{Caller, Op, Reply, TokenHash};
-use crate::namespace::rows::Rows;
-use crate::schema::charging::{ChargingRow, Place};
+use crate::limits::{
+    CHANGES_FORGETS_MAX, METERS_AT_ONCE, RECKON_EVERY, RECKON_LOOK_MAX, RECKON_NOTED_EVERY,
+    RECKON_REST_FACTOR, USAGE_FORGOTTEN_MAX, USAGE_LOOK_EVERY,
+};
 use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;

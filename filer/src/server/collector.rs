@@ -9,19 +9,21 @@ use futures::future::BoxFuture;
 use hay_client::Remover;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::{
-    COLLECT_AGAIN_MAX, COLLECT_BATCH_MAX, COLLECT_EVERY, COLLECT_EVERY_MIN, COLLECT_REST_FACTOR,
-    CONDEMNS_PER_ROUND, GC_GRACE, LOG_TIME_JUMP_MAX, LOG_TIME_TICK, RPC_BATCH_ITEMS_MAX,
-};
+use hay_common::limits::{GC_GRACE, RPC_BATCH_ITEMS_MAX};
+use hay_namespace::apply::Refusal;
+use hay_namespace::backup::is_any_let_go;
+use hay_namespace::collect::{Cursor, condemned, is_due, needles};
+use hay_namespace::command::{CondemnedCopy, Op, Reply};
+use hay_namespace::limits::LOG_TIME_JUMP_MAX;
 use parking_lot::Mutex;
 
 use super::Filer;
 use super::background::until_stop;
 use super::core::{Core, unexpected};
-use crate::namespace::apply::Refusal;
-use crate::namespace::backup::is_any_let_go;
-use crate::namespace::collect::{Cursor, condemned, is_due, needles};
-use crate::namespace::command::{CondemnedCopy, Op, Reply};
+use crate::limits::{
+    COLLECT_AGAIN_MAX, COLLECT_BATCH_MAX, COLLECT_EVERY, COLLECT_EVERY_MIN, COLLECT_REST_FACTOR,
+    CONDEMNS_PER_ROUND, LOG_TIME_TICK,
+};
 use crate::store::Effort;
 
 const _: () = assert!(COLLECT_BATCH_MAX <= RPC_BATCH_ITEMS_MAX);
@@ -171,7 +173,7 @@ async fn round(core: &Core, config: &CollectorConfig) -> Result<Round, Failure> 
 
 /// Lets go what no backup holds on to any more.
 async fn unpin(core: &Core) -> Result<(), Failure> {
-    let look = |rows: &dyn crate::namespace::rows::Rows| is_any_let_go(rows).map_err(Refusal::from);
+    let look = |rows: &dyn hay_namespace::rows::Rows| is_any_let_go(rows).map_err(Refusal::from);
     while core.reader.query(Effort::Small, look).await? {
         let begun = core.clock.monotonic();
         core.propose(Op::Unpin { max: COLLECT_BATCH_MAX as u32 }).await?;
@@ -184,7 +186,7 @@ async fn unpin(core: &Core) -> Result<(), Failure> {
 async fn condemn(core: &Core, config: &CollectorConfig, round: &mut Round) -> Result<bool, Failure> {
     let grace = core.collecting.lock().in_log_time(config.gc_grace, core.clock.monotonic());
     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-    let is_due = move |rows: &dyn crate::namespace::rows::Rows| is_due(rows, grace_ms).map_err(Refusal::from);
+    let is_due = move |rows: &dyn hay_namespace::rows::Rows| is_due(rows, grace_ms).map_err(Refusal::from);
     for _ in 0..CONDEMNS_PER_ROUND {
         let begun = core.clock.monotonic();
         if !core.reader.query(Effort::Small, is_due).await? {
@@ -209,7 +211,7 @@ async fn delete(core: &Core, config: &CollectorConfig, round: &mut Round) -> Res
     loop {
         let begun = core.clock.monotonic();
         let at = from.clone();
-        let next = move |rows: &dyn crate::namespace::rows::Rows| -> Result<_, Refusal> {
+        let next = move |rows: &dyn hay_namespace::rows::Rows| -> Result<_, Refusal> {
             let Some((copies, next)) = condemned(rows, &at, COLLECT_BATCH_MAX)? else { return Ok(None) };
             Ok(Some((copies.first().map(|copy| copy.volume), needles(rows, copies)?, next)))
         };

@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
+
+use crate::limits::{AUDIT_KEPT, CHANGES_KEPT, USAGE_KEPT};
+
+pub use crate::store::PathIndexMode;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_consensus::transport::SharedTransport;
-
-use crate::schema::values::STATE_VERSION;
-pub use crate::store::PathIndexMode;
+use hay_namespace::schema::values::STATE_VERSION;
 
 /// What a filer must be told. [`FilerConfig::new`] fills in the usual.
 #[derive(Debug, Clone)]
@@ -63,12 +65,12 @@ impl FilerConfig {
             durability: Durability::Sync,
             path_index_mode: PathIndexMode::default(),
             cache_size_mb: CACHE_SIZE_MB_DEFAULT,
-            free_space_reserve_bytes: limits::FREE_SPACE_RESERVE_BYTES,
-            log_segment_bytes: limits::LOG_SEGMENT_BYTES,
-            snapshot_every_entries: limits::SNAPSHOT_EVERY_ENTRIES,
-            changes_kept: limits::CHANGES_KEPT,
-            audit_kept: limits::AUDIT_KEPT,
-            usage_kept: limits::USAGE_KEPT,
+            free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
+            log_segment_bytes: LOG_SEGMENT_BYTES,
+            snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
+            changes_kept: CHANGES_KEPT,
+            audit_kept: AUDIT_KEPT,
+            usage_kept: USAGE_KEPT,
             dedup_across_tenants: false,
             state_version: STATE_VERSION,
         }

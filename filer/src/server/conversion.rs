@@ -14,15 +14,15 @@ use hay_common::disk::{Disk, SharedDisk};
 use hay_common::error::Failure;
 use hay_common::limits::MIB;
 use hay_consensus::{Group, GroupConfig};
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Op, Proposal, encode};
+use hay_namespace::rows::{Order, Rows, RowsError, Walk};
+use hay_namespace::schema::keys::{self, Key};
 use tokio::runtime::Handle;
 
 use self::plan::{Says, Step as Next};
 use super::FilerConfig;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Op, Proposal, encode};
-use crate::namespace::rows::{Order, Rows, RowsError, Walk};
 use crate::postgres::{Address, Bulk, OpenError};
-use crate::schema::keys::{self, Key};
 use crate::store::{
     Content, Effort, Layout, LayoutError, OpenStoreError, Reader, Step, Sum, everything, open_here,
     to_failure,

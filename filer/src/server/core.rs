@@ -11,9 +11,24 @@ use hay_common::clock::SharedClock;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, SessionId, TenantId};
-use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX, SESSION_TTL};
+use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
+use hay_namespace::apply::{Applied, Refusal, authenticate};
+use hay_namespace::command::{
+    Action, Caller, Change, ClientCommand, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
+};
+use hay_namespace::compose::SINCE as COMPOSE_SINCE;
+use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
+use hay_namespace::limits::SESSION_TTL;
+use hay_namespace::permissions::query::{open, tree_named};
+use hay_namespace::query::{self, Checked, Coming, ListQuery, Sums, WantedChunks, WhoIs};
+use hay_namespace::refused::SINCE as REFUSED_SINCE;
+use hay_namespace::rows::{Rows, RowsError};
+use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
+use hay_namespace::staging::may_put;
+use hay_namespace::tenants::query::{KeyInfo, TenantInfo, WhichTenants, tenant_keys, tenants};
+use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, Uploading};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -27,20 +42,6 @@ use super::reconciler::Reach;
 use super::shares::refused;
 use super::space::Reserve;
 use super::turns::{Turn, Turns};
-use crate::namespace::apply::{Applied, Refusal, authenticate};
-use crate::namespace::command::{
-    Action, Caller, Change, ClientCommand, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
-};
-use crate::namespace::compose::SINCE as COMPOSE_SINCE;
-use crate::namespace::delete::SINCE as DELETE_REST_SINCE;
-use crate::namespace::permissions::query::{open, tree_named};
-use crate::namespace::query::{self, Checked, Coming, ListQuery, Sums, WantedChunks, WhoIs};
-use crate::namespace::refused::SINCE as REFUSED_SINCE;
-use crate::namespace::rows::{Rows, RowsError};
-use crate::namespace::staging::may_put;
-use crate::namespace::tenants::query::{KeyInfo, TenantInfo, WhichTenants, tenant_keys, tenants};
-use crate::namespace::uploads::{SINCE as UPLOADS_SINCE, Uploading};
-use crate::schema::values::{Answer, PERMISSIONS_SINCE};
 use crate::store::{Effort, to_failure};
 
 /// What the handlers and the background share.

@@ -4,22 +4,22 @@ use hay_common::audit::Action as Deed;
 use hay_common::encryption::{SealWith, WrappedKey};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
-use hay_common::limits::KEYS_AT_ONCE;
-
-use super::core::{Core, unexpected, within_batch};
-use crate::namespace::across::are_there;
-use crate::namespace::apply::Refusal;
-use crate::namespace::chunking::{self, ChunkingAtPath};
-use crate::namespace::command::{Caller, NewContent, Op, Reply, TokenHash};
-use crate::namespace::encryption::query::{
+use hay_namespace::across::are_there;
+use hay_namespace::apply::Refusal;
+use hay_namespace::chunking::{self, ChunkingAtPath};
+use hay_namespace::command::{Caller, NewContent, Op, Reply, TokenHash};
+use hay_namespace::encryption::query::{
     self, Borrowed, ClusterEncryption, TreeEncryption, all_borrowed_from_the_gone, all_keys,
 };
-use crate::namespace::encryption::{KeepKeys, SINCE};
-use crate::namespace::query::find_own;
-use crate::namespace::refused::{Coming, may_come};
-use crate::namespace::rows::Rows;
-use crate::namespace::staging::PutStaged;
-use crate::schema::encryption::Said;
+use hay_namespace::encryption::{KeepKeys, SINCE};
+use hay_namespace::limits::KEYS_AT_ONCE;
+use hay_namespace::query::find_own;
+use hay_namespace::refused::{Coming, may_come};
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::encryption::Said;
+use hay_namespace::staging::PutStaged;
+
+use super::core::{Core, unexpected, within_batch};
 use crate::store::Effort;
 
 /// What a gateway wants of the keys.

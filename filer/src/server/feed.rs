@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{
-    CHANGES_FORGETS_MAX, CHANGES_FORGOTTEN_MAX, CHANGES_GATHERED, CHANGES_LOOK_EVERY, CHANGES_WAIT_STEP,
-};
+use hay_common::limits::CHANGES_WAIT_STEP;
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Caller, Op, Reply};
+use hay_namespace::feed::is_due;
+use hay_namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, rests_on};
+use hay_namespace::limits::CHANGES_FORGOTTEN_MAX;
+use hay_namespace::rows::Rows;
 
 use super::core::{Core, unexpected};
 use crate::awaited::{Bell, Seen};
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Caller, Op, Reply};
-use crate::namespace::feed::is_due;
-use crate::namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, rests_on};
-use crate::namespace::rows::Rows;
+use crate::limits::{CHANGES_FORGETS_MAX, CHANGES_GATHERED, CHANGES_LOOK_EVERY};
 use crate::store::Effort;
 
 impl Core {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::error::Failure;
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::leaves::next_to_fold;
+use hay_namespace::rows::Rows;
 
 use super::background::not_leading;
 use super::core::Core;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Op, Reply};
-use crate::namespace::leaves::next_to_fold;
-use crate::namespace::rows::Rows;
 use crate::store::Effort;
 
 /// A look is one seek, and nobody waits for this.

@@ -7,12 +7,12 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_consensus::{Group, GroupCounters, GroupMember, GroupStatus};
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Proposal, Reply, decode, encode};
+use hay_namespace::rows::{At, Rows};
 use tokio::sync::watch;
 
 use crate::awaited::Awaited;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Proposal, Reply, decode, encode};
-use crate::namespace::rows::{At, Rows};
 use crate::postgres::{Postgres, Standing};
 use crate::store::{self, Effort};
 

@@ -13,18 +13,18 @@ use hay_client::volume::NeedleRange;
 use hay_common::codec::Decoder;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{MERGE_EVERY_FULL, MERGE_HOLDERS_MAX, MERGE_LOOK_MAX, MERGE_REST_FACTOR};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Merge, Op, Reply};
+use hay_namespace::merge::{Duplicates, duplicates};
+use hay_namespace::rows::Rows;
 use sha2::{Digest, Sha256};
 
 use super::Filer;
 use super::background::until_stop;
 use super::core::{Core, unexpected};
 use super::unjoined::Unjoined;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Merge, Op, Reply};
-use crate::namespace::merge::{Duplicates, duplicates};
-use crate::namespace::rows::Rows;
+use crate::limits::{MERGE_EVERY_FULL, MERGE_HOLDERS_MAX, MERGE_LOOK_MAX, MERGE_REST_FACTOR};
 use crate::store::Effort;
 
 /// Reads needles from one server after the other.

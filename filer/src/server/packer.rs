@@ -1,7 +1,7 @@
 //! Small contents that come with the commands that put them: whether they may, and their way into volumes.
 //!
 //! The leader alone packs. It stores the oldest by one call for many, then has one command say where they are. If it ends in between, the
-//! next leader stores them once more, and nobody refers to the needles of the first time (decision 0055).
+//! next leader stores them once more, and nobody refers to the needles of the first time (docs/design/garbage-collection.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -12,24 +12,24 @@ use futures::future::BoxFuture;
 use hay_client::writer::{Stored, Together};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{CopyId, SessionId};
-use hay_common::limits::{
-    PACK_AGAIN, PACK_BYTES, PACK_CONTENTS_MAX, PACK_EVERY, RPC_BATCH_ITEMS_MAX, STAGE_BYTES_DEFAULT,
-    STAGE_BYTES_MAX, STAGED_BYTES_MAX,
-};
+use hay_common::limits::{RPC_BATCH_ITEMS_MAX, STAGE_BYTES_MAX};
 use hay_common::model::{Copy, CopyState, Location};
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Action, Caller, ClientCommand, Condition, Op, Reply};
+use hay_namespace::encryption::is_used;
+use hay_namespace::query::check_put;
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::values::{Answer, StagedRow, StagingRow};
+use hay_namespace::staging::{Packed, PutStaged, is_surely_allowed, oldest, staged_sums};
 use parking_lot::Mutex;
 
 use super::Filer;
 use super::background::until_stop;
 use super::core::{Core, Sent, unexpected};
 use super::log::Log;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::{Action, Caller, ClientCommand, Condition, Op, Reply};
-use crate::namespace::encryption::is_used;
-use crate::namespace::query::check_put;
-use crate::namespace::rows::Rows;
-use crate::namespace::staging::{Packed, PutStaged, is_surely_allowed, oldest, staged_sums};
-use crate::schema::values::{Answer, StagedRow, StagingRow};
+use crate::limits::{
+    PACK_AGAIN, PACK_BYTES, PACK_CONTENTS_MAX, PACK_EVERY, STAGE_BYTES_DEFAULT, STAGED_BYTES_MAX,
+};
 use crate::store::Effort;
 
 const _: () = assert!(PACK_CONTENTS_MAX <= RPC_BATCH_ITEMS_MAX);

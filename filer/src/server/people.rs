@@ -3,11 +3,11 @@
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
+use hay_namespace::command::TokenHash;
+use hay_namespace::people::query::{PeoplePage, WhichPeople, people};
+use hay_namespace::rows::Rows;
 
 use super::core::Core;
-use crate::namespace::command::TokenHash;
-use crate::namespace::people::query::{PeoplePage, WhichPeople, people};
-use crate::namespace::rows::Rows;
 use crate::store::Effort;
 
 /// Who is asked for, and from where on.

@@ -3,15 +3,15 @@
 use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
+use hay_namespace::command::Caller;
+use hay_namespace::links::place_of;
+use hay_namespace::permissions::Grantee;
+use hay_namespace::permissions::query::{GrantsPage, WhichGrants, check, list, open};
+use hay_namespace::spaces::mounted;
+use hay_namespace::spaces::query::{SpaceInfo, WhichSpaces, spaces};
 use hay_permissions::Relation;
 
 use super::core::Core;
-use crate::namespace::command::Caller;
-use crate::namespace::links::place_of;
-use crate::namespace::permissions::Grantee;
-use crate::namespace::permissions::query::{GrantsPage, WhichGrants, check, list, open};
-use crate::namespace::spaces::mounted;
-use crate::namespace::spaces::query::{SpaceInfo, WhichSpaces, spaces};
 use crate::store::Effort;
 
 /// What is asked.

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CHANGES_LOOKS_MAX, CHANGES_QUIET_KEPT, CHANGES_QUIET_MAX};
+use hay_namespace::command::Caller;
+use hay_namespace::feed::query::{ChangeCursor, ChangesPage};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::awaited::Bell;
-use crate::namespace::command::Caller;
-use crate::namespace::feed::query::{ChangeCursor, ChangesPage};
+use crate::limits::{CHANGES_LOOKS_MAX, CHANGES_QUIET_KEPT, CHANGES_QUIET_MAX};
 
 /// Who asked from where on.
 pub(super) type Place = (Caller, ChangeCursor);

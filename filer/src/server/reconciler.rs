@@ -17,18 +17,18 @@ use hay_client::replicas::{ListPlace, ListedNeedle};
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
-use hay_common::limits::{CHECK_COPIES_MAX, CHECK_READS_MAX, CHECK_REST_MAX, COLLECT_BATCH_MAX, STRAY_AGE};
 use hay_common::model::{Copy, Location, VolumeState};
+use hay_namespace::apply::{Refusal, log_time};
+use hay_namespace::collect::is_held;
+use hay_namespace::encryption::check::missing;
+use hay_namespace::reconcile::{are_named, needed};
+use hay_namespace::rows::{Rows, RowsError};
+use hay_namespace::stored_backup::is_part_of_kept;
 
 use super::collector::RemoveNeedles;
 use super::merger::ReadReplicas;
 use super::{Core, Filer};
-use crate::namespace::apply::{Refusal, log_time};
-use crate::namespace::collect::is_held;
-use crate::namespace::encryption::check::missing;
-use crate::namespace::reconcile::{are_named, needed};
-use crate::namespace::rows::{Rows, RowsError};
-use crate::namespace::stored_backup::is_part_of_kept;
+use crate::limits::{CHECK_COPIES_MAX, CHECK_READS_MAX, CHECK_REST_MAX, COLLECT_BATCH_MAX, STRAY_AGE};
 use crate::store::Effort;
 
 /// How the volume servers are reached.

@@ -3,12 +3,12 @@
 use hay_common::clock::{Clock, SharedClock};
 use hay_common::ids::{BackupId, ClusterId};
 use hay_common::random::{Random, SharedRandom};
+use hay_namespace::apply::log_time;
+use hay_namespace::rows::RowsError;
+use hay_namespace::schema::keys::{self, Key};
+use hay_namespace::schema::values::{BackupRow, RestoredRow, Row};
 
-use crate::namespace::apply::log_time;
-use crate::namespace::rows::RowsError;
 use crate::postgres::{Address, Bulk, Holds, OpenError};
-use crate::schema::keys::{self, Key};
-use crate::schema::values::{BackupRow, RestoredRow, Row};
 
 /// The rows that say so, as those of a filer that was [restored](crate::store::restore): from a backup of this moment that is kept until
 /// somebody releases it. `since_ms`: the log time.

@@ -3,13 +3,13 @@
 use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ShareId;
+use hay_namespace::command::Caller;
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::shares::{ShareRow, SharingAnswer};
+use hay_namespace::schema::values::Answer;
+use hay_namespace::shares::query::list;
 
 use super::core::Core;
-use crate::namespace::command::Caller;
-use crate::namespace::rows::Rows;
-use crate::namespace::shares::query::list;
-use crate::schema::shares::{ShareRow, SharingAnswer};
-use crate::schema::values::Answer;
 use crate::store::Effort;
 
 impl Core {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use futures::future::{join_all, try_join_all};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::{AUDIT_READS_TOGETHER_MAX, AUDIT_READS_WAITING_MAX};
+use hay_namespace::audit::{GuestRead, READS_SINCE, ReadBy};
+use hay_namespace::command::{Audited, Op};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::core::Core;
-use crate::namespace::audit::{GuestRead, READS_SINCE, ReadBy};
-use crate::namespace::command::{Audited, Op};
+use crate::limits::{AUDIT_READS_TOGETHER_MAX, AUDIT_READS_WAITING_MAX};
 
 /// A reading, and who waits until it is told.
 struct Waiting {

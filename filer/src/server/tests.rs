@@ -12,13 +12,13 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ClusterId, SessionId};
 use hay_common::limits::{MIB, RPC_BATCH_ITEMS_MAX};
 use hay_common::random::SeededRandom;
+use hay_namespace::model;
 use hay_proto::convert::WireId;
 use hay_proto::v1::filer_server::Filer as _;
 use hay_proto::{rpc, v1};
 use tonic::Request;
 
 use super::*;
-use crate::namespace::model;
 
 mod agreement;
 mod audit;

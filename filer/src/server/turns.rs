@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::{GROUP_TRY, RENAMES_WAITING_MAX};
+use hay_common::limits::GROUP_TRY;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::limits::RENAMES_WAITING_MAX;
 
 /// It is a tenant's turn for as long as this is held.
 pub(crate) type Turn = OwnedMutexGuard<()>;

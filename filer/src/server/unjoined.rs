@@ -8,9 +8,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use hay_common::ids::ContentHash;
-use hay_common::limits::{MERGE_AGAIN_MAX, MERGE_EVERY, MERGE_UNJOINED_MAX};
+use hay_namespace::merge::Duplicates;
 
-use crate::namespace::merge::Duplicates;
+use crate::limits::{MERGE_AGAIN_MAX, MERGE_EVERY, MERGE_UNJOINED_MAX};
 
 struct Tried {
     /// Which copies there were: with another one it may go better.
@@ -61,7 +61,7 @@ impl Unjoined {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::namespace::model::{chunk, copy};
+    use hay_namespace::model::{chunk, copy};
 
     #[test]
     fn copies_are_tried_ever_more_seldom_and_at_once_when_there_are_others() {

@@ -3,10 +3,10 @@
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
 use hay_common::ids::{PrincipalId, UploadId};
+use hay_namespace::command::Caller;
+use hay_namespace::uploads::query::{ChunksPage, Found, Upload, chunks, find, list, list_all};
 
 use super::core::Core;
-use crate::namespace::command::Caller;
-use crate::namespace::uploads::query::{ChunksPage, Found, Upload, chunks, find, list, list_all};
 use crate::store::Effort;
 
 /// What is asked.

@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use hashbrown::HashMap;
-use hay_common::limits::HOT_ROWS_MAX;
+use hay_namespace::permissions::Sight;
+use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::{self, Family, Key};
 
 use super::View;
 use super::engine::{Moment, Tier};
 use super::tuples::{Few, few, show};
-use crate::namespace::permissions::Sight;
-use crate::namespace::rows::{Order, Rows, RowsError, Visit, Walk};
-use crate::schema::keys::{self, Family, Key};
+use crate::limits::HOT_ROWS_MAX;
 
 /// Ranges of entries whose ends are remembered at once. A row that is written is compared with each.
 const BACKS_MAX: usize = 16;
@@ -300,10 +300,10 @@ impl Backs {
 #[cfg(test)]
 mod tests {
     use hay_common::random::SeededRandom;
+    use hay_namespace::rows::MemoryRows;
 
     use super::super::engine::{Blocks, Changes, Database, PathIndexMode};
     use super::*;
-    use crate::namespace::rows::MemoryRows;
 
     /// Files, directories and rows that are at hand or not, asked for in any order and more than once.
     #[test]

@@ -7,6 +7,11 @@ use std::path::{Path, PathBuf};
 use hay_common::disk::SharedDisk;
 use hay_common::ids::{BackupId, ClusterId};
 use hay_consensus::{GroupConfig, StateError, begin_with};
+use hay_namespace::rows::{Order, Rows, Walk};
+use hay_namespace::schema::keys::{self, Family, Key};
+use hay_namespace::schema::values::{
+    BackupRow, Counters, DecodeRowError, FORMAT_VERSION, FormatRow, RestoredRow, Row,
+};
 use sha2::{Digest, Sha256};
 
 use super::engine::{
@@ -15,11 +20,6 @@ use super::engine::{
 use super::layout::{LayoutError, sync_tree};
 use super::machine::snapshot_of;
 use super::{OpenStoreError, open};
-use crate::namespace::rows::{Order, Rows, Walk};
-use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{
-    BackupRow, Counters, DecodeRowError, FORMAT_VERSION, FormatRow, RestoredRow, Row,
-};
 
 /// Bytes of cache while a directory is made.
 const CACHE_BYTES: usize = 32 << 20;

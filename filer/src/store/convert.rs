@@ -6,12 +6,12 @@
 use std::path::{Path, PathBuf};
 
 use hay_common::disk::{SharedDisk, atomic_publish};
+use hay_namespace::rows::{Order, Rows, RowsError, Walk, first};
+use hay_namespace::schema::keys;
 use sha2::{Digest, Sha256};
 
 use super::engine::{Blocks, Database, EngineError, PathIndexMode, copy_rows, everything};
 use super::layout::{Layout, LayoutError};
-use crate::namespace::rows::{Order, Rows, RowsError, Walk, first};
-use crate::schema::keys;
 
 /// Bytes of cache while rows are copied.
 const CACHE_BYTES: usize = 32 << 20;

@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hay_common::limits::HOT_ROWS_MAX;
+use hay_namespace::permissions::Sight;
+use hay_namespace::schema::keys::{self, Key};
 use parking_lot::RwLock;
 
 use super::sights::KnownSights;
 use super::tuples::{Few, KnownTuples};
-use crate::namespace::permissions::Sight;
-use crate::schema::keys::{self, Key};
+use crate::limits::HOT_ROWS_MAX;
 
 /// Rows at hand for the readers.
 #[derive(Default)]

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_consensus::{StateError, StateMachine};
+use hay_namespace::ahead;
+use hay_namespace::apply::{apply, version_in_use};
+use hay_namespace::command::{Op, Proposal, Reply};
+use hay_namespace::feed::query::RESTS_ON;
+use hay_namespace::rows::{Batch, Rows, RowsError, read};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::{DecodeRowError, Row, STATE_VERSION, SessionRow, TokenRow};
 
 use super::at_hand::{HotRows, WriterRows};
 use super::engine::{Changes, Database, EngineError, InOrder, PathIndexMode, copy_rows};
 use super::layout::{LayoutError, copy_database, sync_tree};
 use super::{OpenStoreError, Shared, check_format};
-use crate::namespace::ahead;
-use crate::namespace::apply::{apply, version_in_use};
-use crate::namespace::command::{Op, Proposal, Reply};
-use crate::namespace::feed::query::RESTS_ON;
-use crate::namespace::rows::{Batch, Rows, RowsError, read};
-use crate::schema::keys;
-use crate::schema::values::{DecodeRowError, Row, STATE_VERSION, SessionRow, TokenRow};
 
 /// Where a snapshot's database lies in the snapshot's directory. Members of a group may have different engines.
 pub(super) fn snapshot_of(mode: PathIndexMode) -> &'static str {
@@ -248,11 +248,11 @@ mod tests {
 
     use hay_common::ids::{ContentHash, Cookie, CopyId, VolumeId};
     use hay_common::model::{Codec, Copy, CopyState, Location};
+    use hay_namespace::rows::{Order, Visit};
+    use hay_namespace::schema::keys::Key;
+    use hay_namespace::staging::Packed;
 
     use super::*;
-    use crate::namespace::rows::{Order, Visit};
-    use crate::namespace::staging::Packed;
-    use crate::schema::keys::Key;
 
     /// No rows, and what was asked for together.
     #[derive(Default)]

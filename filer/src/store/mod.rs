@@ -31,10 +31,11 @@ pub(crate) use self::layout::Layout;
 pub use self::layout::LayoutError;
 pub use self::machine::Machine;
 pub use self::reader::{Effort, Reader, to_failure};
+use hay_namespace::rows::{Rows, RowsError};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::{DecodeRowError, FORMAT_VERSION, FormatRow, Row};
+
 use crate::awaited::Awaited;
-use crate::namespace::rows::{Rows, RowsError};
-use crate::schema::keys;
-use crate::schema::values::{DecodeRowError, FORMAT_VERSION, FormatRow, Row};
 
 /// Why the metadata can't be opened.
 #[derive(Debug, thiserror::Error)]

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::METADATA_READS_MAX;
+use hay_namespace::apply::Refusal;
+use hay_namespace::rows::{Rows, RowsError};
 use tokio::sync::Semaphore;
 
 use super::Shared;
 use super::at_hand::SnapshotRows;
 use super::engine::Tier;
 use crate::awaited::Awaited;
-use crate::namespace::apply::Refusal;
-use crate::namespace::rows::{Rows, RowsError};
+use crate::limits::METADATA_READS_MAX;
 
 /// Reads the metadata, each query in one snapshot. Cheap to clone.
 #[derive(Clone)]

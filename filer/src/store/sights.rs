@@ -6,10 +6,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
-use hay_common::limits::HOT_ROWS_MAX;
+use hay_namespace::permissions::Sight;
+use hay_namespace::schema::keys::{self, Family, Key};
 
-use crate::namespace::permissions::Sight;
-use crate::schema::keys::{self, Family, Key};
+use crate::limits::HOT_ROWS_MAX;
 
 /// Bytes of all directories that stand there: some have long names.
 const BYTES_MAX: usize = 256 * HOT_ROWS_MAX;
@@ -68,10 +68,10 @@ impl KnownSights {
 #[cfg(test)]
 mod tests {
     use hay_common::ids::TenantId;
+    use hay_namespace::permissions::Visitor;
+    use hay_namespace::schema::values::{Access, TokenRow};
 
     use super::*;
-    use crate::namespace::permissions::Visitor;
-    use crate::schema::values::{Access, TokenRow};
 
     fn tenant(n: u128) -> TenantId {
         TenantId::from_random(n << 64)

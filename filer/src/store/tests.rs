@@ -11,16 +11,16 @@ use hay_common::disk::RealDisk;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, SessionId};
 use hay_consensus::StateMachine;
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::*;
+use hay_namespace::model::*;
+use hay_namespace::query::{self, WantedChunks};
+use hay_namespace::rows::{MemoryRows, Order, Rows, first};
+use hay_namespace::schema::values::*;
 
 use super::at_hand::SnapshotRows;
 use super::engine::Tier;
 use super::*;
-use crate::namespace::apply::Refusal;
-use crate::namespace::command::*;
-use crate::namespace::model::*;
-use crate::namespace::query::{self, WantedChunks};
-use crate::namespace::rows::{MemoryRows, Order, Rows, first};
-use crate::schema::values::*;
 
 /// A machine with the log that would be replayed into it.
 struct Stored {
@@ -711,7 +711,7 @@ fn a_look_at_a_queue_does_not_begin_with_all_that_was_ever_taken_from_it() {
 #[test]
 fn a_step_of_a_removal_does_not_begin_with_all_that_those_before_have_removed() {
     use hay_common::ids::{EntryId, TenantId};
-    use hay_common::limits::DELETE_BATCH_MAX;
+    use hay_namespace::limits::DELETE_BATCH_MAX;
     let dir = tempfile::tempdir().unwrap();
     let mut stored = Stored::open(&dir.path().join("filer"));
     stored.apply(&commands(0));
@@ -726,7 +726,7 @@ fn a_step_of_a_removal_does_not_begin_with_all_that_those_before_have_removed() 
     stored.counted(by_client(administer(create)));
     for tree in [tenant(), other] {
         let directory = EntryRow::directory(EntryId::from_random(72), START_MS);
-        let file = EntryRow { content: crate::schema::values::Content::Empty, ..directory.clone() };
+        let file = EntryRow { content: hay_namespace::schema::values::Content::Empty, ..directory.clone() };
         let files = (0..7 * DELETE_BATCH_MAX).map(|n| (format!("d/{n:04}"), file.encode()));
         let rows = files.chain([("d/".to_owned(), directory.encode())]);
         let rows = rows.map(|(path, row)| (keys::entry(tree, path.as_bytes()), row)).collect();

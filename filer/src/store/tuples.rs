@@ -7,10 +7,11 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use hay_common::limits::{HOT_ROWS_MAX, SEGMENT_BYTES_MAX, TUPLES_TOGETHER_MAX};
+use hay_common::limits::SEGMENT_BYTES_MAX;
+use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::Key;
 
-use crate::namespace::rows::{Order, Rows, RowsError, Visit, Walk};
-use crate::schema::keys::Key;
+use crate::limits::{HOT_ROWS_MAX, TUPLES_TOGETHER_MAX};
 
 /// Bytes of the longest key that has a row: that of a tenant's name. Whoever asks may name one of any length.
 const KEY_BYTES_MAX: usize = 1 + SEGMENT_BYTES_MAX;
@@ -107,7 +108,7 @@ pub(super) fn show(rows: &[(Key, Vec<u8>)], visit: &mut Visit<'_>) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::namespace::rows::MemoryRows;
+    use hay_namespace::rows::MemoryRows;
 
     fn rows(count: u8) -> MemoryRows {
         (0..count).map(|n| (vec![1, n], vec![n])).collect()

@@ -9,9 +9,7 @@ use futures::future::join_all;
 use hay_client::filer::{AddReferences, ChunkRef, Content, Discard, ManifestRef, Original, Put, Session};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{
-    CHUNK_BYTES_MAX, COMPOSED_CHUNK_BYTES_MIN, COMPOSED_PAGES_AT_ONCE, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX,
-};
+use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, LocatedChunk};
 use tokio::task::JoinHandle;
@@ -24,6 +22,7 @@ use crate::ingest::chunk::FullChunk;
 use crate::ingest::large::counted;
 use crate::ingest::store::{Place as At, chunk_of, hash_of, own_or_append_at, relied_on};
 use crate::ingest::{broke_off, spawn_apart};
+use crate::limits::{COMPOSED_CHUNK_BYTES_MIN, COMPOSED_PAGES_AT_ONCE};
 use crate::memory::buffer::ChunkBuffer;
 use crate::resumable::stored::no_room;
 

@@ -1,4 +1,4 @@
-//! Files made of others on the server: copies, several that are joined, one with something appended or replaced (docs/decisions/0076).
+//! Files made of others on the server: copies, several that are joined, one with something appended or replaced (docs/design/large-files.md).
 //!
 //! All of them are one thing: a new list of chunks from parts of files and new bytes. Whole chunks of files in the same tree are counted once more, and no byte of
 //! them moves. What is cut is read and stored anew. Between trees all bytes move: that somebody has a content is no reason to let another have it.
@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use hay_client::filer::{Begun, Original, Put, PutFile};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{COMPOSED_CHUNK_BYTES_MIN, FILE_BYTES_MAX};
+use hay_common::limits::FILE_BYTES_MAX;
 use hay_common::retry::RetryPolicy;
 use tokio::sync::OwnedSemaphorePermit;
+
+use crate::limits::COMPOSED_CHUNK_BYTES_MIN;
 
 pub(crate) use self::part::{Origin, Piece};
 pub(crate) use self::turns::Turns;

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use hay_client::filer::{ChunkRef, Content, ManifestRef, Original, Resolve, Upload};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CHUNK_BYTES_MAX, COMPOSED_PAGES_AT_ONCE, REFS_PER_ROW_MAX};
+use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::{Chunk, EntryInfo, LocatedChunk};
 
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::download::needle::{Reader, Source};
 use crate::download::plan::{Wanted, end_of};
+use crate::limits::COMPOSED_PAGES_AT_ONCE;
 use crate::memory::buffer::ChunkBuffer;
 use crate::resumable::Ongoing;
 use crate::resumable::stored::{next_part, no_room, source_of};

@@ -13,13 +13,14 @@ use hay_client::volume::{Data, NeedleRange, Parts};
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{READ_PATIENCE, RPC_BULK_PART_BYTES};
+use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, LocatedChunk, Location};
 use hay_common::retry::RetryPolicy;
 
 use super::plan::Wanted;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::limits::READ_PATIENCE;
 
 /// Between tries of a part that can't be read for the moment, for [`READ_PATIENCE`]: the location may be old, or the only
 /// server that lives is starting again.

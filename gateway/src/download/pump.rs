@@ -11,9 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ManifestId;
-use hay_common::limits::{
-    DOWNLOAD_PIECE_BYTES, DOWNLOAD_PREFETCH_BYTES, REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES,
-};
+use hay_common::limits::{REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};
 use hay_common::model::LocatedChunk;
 use tokio::sync::mpsc::{self, Permit};
 
@@ -23,6 +21,7 @@ use super::plan::{Plan, Wanted};
 use super::relay::{Piece, relay};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::limits::{DOWNLOAD_PIECE_BYTES, DOWNLOAD_PREFETCH_BYTES};
 use crate::memory::downloads::{Room, tied};
 use crate::reply::body::PartStream;
 

@@ -9,11 +9,11 @@ use hay_client::filer::{Borrowed, KeysDone, KeysFound, KeysWanted, Reopened};
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::KEYS_LOOKED_AT_EVERY;
 
 use super::sealed::Unopened;
 use super::secrets::Secrets;
 use crate::app::App;
+use crate::limits::KEYS_LOOKED_AT_EVERY;
 
 /// Looks for work until the gateway ends.
 pub(crate) async fn keep(app: &Arc<App>) {

@@ -1,4 +1,4 @@
-//! Parts of backups that stand in the volumes, encrypted (decision 0063).
+//! Parts of backups that stand in the volumes, encrypted (docs/design/backups.md).
 //!
 //! Whoever needs such a backup has lost the metadata, and all secrets with them. So each part brings its own: it begins with the secret that it is sealed with, as a
 //! master key has wrapped it, and opens with that master key alone.

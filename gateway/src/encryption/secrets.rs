@@ -8,12 +8,12 @@ use hay_common::clock::SharedClock;
 use hay_common::encryption::{Lock, WrappedKey};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ContentHash, DomainKeyId};
-use hay_common::limits::{SECRETS_KNOWN, SECRETS_KNOWN_MAX};
 use hay_common::random::Random;
 use parking_lot::Mutex;
 
 use super::master::MasterKeys;
 use super::sealed::{ContentKey, Secret};
+use crate::limits::{SECRETS_KNOWN, SECRETS_KNOWN_MAX};
 
 /// See the module.
 pub(crate) struct Secrets {

@@ -13,12 +13,12 @@ use futures::future::BoxFuture;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::DomainKeyId;
-use hay_common::limits::{VAULT_ANSWER_BYTES_MAX, VAULT_TIMEOUT};
 use reqwest::header::HeaderValue;
 use reqwest::{Client, StatusCode, Url};
 use serde_json::{Value, json};
 
 use super::master::MasterKeys;
+use crate::limits::{VAULT_ANSWER_BYTES_MAX, VAULT_TIMEOUT};
 use crate::oidc::{asking, trusted};
 
 /// Why a Vault can't be used.

@@ -1,9 +1,10 @@
 //! Files that go while they are read.
 
 use hay_common::ids::ManifestId;
-use hay_common::limits::{DOWNLOAD_CHUNKS_KNOWN_MAX, REFS_PER_ROW_MAX};
+use hay_common::limits::REFS_PER_ROW_MAX;
 
 use super::*;
+use crate::limits::DOWNLOAD_CHUNKS_KNOWN_MAX;
 
 const CHUNKS: u32 = 3 * REFS_PER_ROW_MAX as u32 + 5;
 const CHUNK_BYTES: usize = 1000;

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::limits::SMALL_BODY_BYTES_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -12,6 +11,7 @@ use super::inner::Inner;
 use super::{SOME_TIME, app_with, body};
 use crate::app::App;
 use crate::config::GatewayConfig;
+use crate::limits::SMALL_BODY_BYTES_MAX;
 use crate::server::accept;
 
 pub(super) struct Wire {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_common::encryption::SealWith;
-use hay_common::limits::SMALL_BODY_BYTES_MAX;
 use hay_common::model::Codec;
 use http_body::Body;
 
 use super::body::{BodyFault, BodyReader};
 use super::cutter::Cutter;
 use crate::encryption::sealed::ContentKey;
+use crate::limits::SMALL_BODY_BYTES_MAX;
 use crate::memory::buffer::ChunkBuffer;
 use crate::memory::gauge::Held;
 use crate::memory::uploads::{Lease, Share, UploadMemory};

@@ -1,4 +1,4 @@
-//! Where files are cut whose chunks end as their content says: FastCDC, by a table that follows from a secret (decision 0077).
+//! Where files are cut whose chunks end as their content says: FastCDC, by a table that follows from a secret (docs/design/large-files.md).
 //!
 //! A hash rolls over the last 64 bytes, and a chunk ends where it is small. It has to be smaller in front of [`CUT_BYTES_USUAL`] than behind, so that most chunks
 //! have about as many bytes. Nothing counts but the bytes and where the chunk began: however they arrive, they are cut alike.
@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use hay_common::encryption::{Encryption, SealWith};
 use hay_common::error::Failure;
-use hay_common::limits::{CHUNK_BYTES_MAX, CUT_BYTES_MIN, CUT_BYTES_USUAL, CUT_FILE_BYTES_MAX};
+use hay_common::limits::{CHUNK_BYTES_MAX, CUT_BYTES_MIN};
 use ring::hmac;
 
 use crate::app::App;
+use crate::limits::{CUT_BYTES_USUAL, CUT_FILE_BYTES_MAX};
 
 /// Bytes that the hash still knows of: each is shifted out by the 64 behind it.
 const WINDOW: usize = 64;

@@ -12,7 +12,7 @@ use hay_client::filer::{AddReferences, ChunkRef, Content, Discard, ManifestRef, 
 use hay_client::writer::REPEATS;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX, UPLOAD_CHUNKS_IN_FLIGHT};
+use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::Chunk;
 use http_body::Body;
@@ -27,6 +27,7 @@ use super::finish::commit;
 use super::store::{Place, append, chunk_of, hash_of, own_or_append_at};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::limits::UPLOAD_CHUNKS_IN_FLIGHT;
 
 /// A received chunk and its place among those in flight.
 pub(crate) struct Arrived {

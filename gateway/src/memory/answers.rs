@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{ANSWERS_BYTES_MAX, DOWNLOAD_PIECE_BYTES, KIB};
+use hay_common::limits::KIB;
 use http::Method;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -12,6 +12,7 @@ use super::downloads::tied;
 use super::gauge::{BufferGauge, Held};
 use crate::app::App;
 use crate::auth::Authenticated;
+use crate::limits::{ANSWERS_BYTES_MAX, DOWNLOAD_PIECE_BYTES};
 use crate::portions::{Shared, Taken};
 use crate::reply::Reply;
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVES_MAX, KIB};
+use hay_common::limits::KIB;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVES_MAX};
 
 /// The places of a gateway.
 pub(crate) struct ArchiveMemory {

@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hay_common::disk::{DiskFile, OpenMode, SharedDisk, read_exact_at};
-use hay_common::limits::{ASIDE_SPARE_BYTES, KIB};
+use hay_common::limits::KIB;
 
+use crate::limits::ASIDE_SPARE_BYTES;
 use closing::Closing;
 use hidden::{Hiding, Piece};
 

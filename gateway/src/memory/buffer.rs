@@ -1,10 +1,11 @@
 //! A chunk that is being filled: its last bytes in memory, and those before them, where it was set aside, in a file.
 
 use bytes::Bytes;
-use hay_common::limits::{ASIDE_TAIL_BYTES, CHUNK_BYTES_MAX, KIB, MIB, SMALL_BODY_BYTES_MAX};
+use hay_common::limits::{CHUNK_BYTES_MAX, KIB, MIB};
 
 use super::aside::{AsideError, AsideFile};
 use super::uploads::{Evicted, News, NoGrowth, Share, UploadMemory};
+use crate::limits::{ASIDE_TAIL_BYTES, SMALL_BODY_BYTES_MAX};
 
 /// Sizes a buffer grows through, in bytes: a stalled client holds little, and a chunk is copied less than twice.
 const STEPS: [usize; 6] = [SMALL_BODY_BYTES_MAX, 256 * KIB, MIB, 2 * MIB, 4 * MIB, CHUNK_BYTES_MAX];

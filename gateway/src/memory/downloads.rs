@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_common::limits::{DOWNLOAD_CHUNKS_KNOWN_MAX, KIB, RPC_BULK_PART_BYTES};
+use hay_common::limits::{KIB, RPC_BULK_PART_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::gauge::{BufferGauge, Held};
+use crate::limits::DOWNLOAD_CHUNKS_KNOWN_MAX;
 
 /// The unit in which the budget is counted.
 const UNIT_BYTES: usize = 64 * KIB;

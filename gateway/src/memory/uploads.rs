@@ -8,13 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::buffers::Buffers;
 use hay_common::clock::SharedClock;
-use hay_common::limits::{CHUNK_BUFFERS_KEPT, CHUNK_BUFFERS_SPARE_MAX, CHUNK_BYTES_MAX};
+use hay_common::limits::CHUNK_BYTES_MAX;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::aside::AsideRoom;
 use super::gauge::{BufferGauge, Held};
 use super::ledger::{Changes, HolderId, Ledger, LedgerLimits};
+use crate::limits::{CHUNK_BUFFERS_KEPT, CHUNK_BUFFERS_SPARE_MAX};
 
 /// While bodies wait, one task for all of them looks this often, because idleness ripens without an event.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);

@@ -1,11 +1,12 @@
 //! How an issuer tells its keys: by a document at a known place, which names the place of the keys (OpenID Connect Discovery).
 
 use hay_common::address::is_loopback;
-use hay_common::limits::OIDC_DOCUMENT_BYTES_MAX;
 use reqwest::{Client, ClientBuilder, Url, redirect};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
 
 /// Why the keys of an issuer can't be had.
 #[derive(Debug, thiserror::Error)]

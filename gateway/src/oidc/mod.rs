@@ -1,4 +1,4 @@
-//! Tokens of other issuers (OpenID Connect): whoever shows one is the user who has that identity (decision 0068).
+//! Tokens of other issuers (OpenID Connect): whoever shows one is the user who has that identity (docs/design/access-control.md).
 //!
 //! A gateway verifies such a token by itself, with keys that it asks the issuer for. What is left of it is an [`Identity`] and an end, and the filer is
 //! asked for that as for a key: so who somebody is, and what he may do, is decided where it always is.
@@ -19,14 +19,14 @@ use futures::future::join_all;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::identity::Identity;
-use hay_common::limits::{
-    OIDC_ASK_PAUSE, OIDC_FETCH_TIMEOUT, OIDC_ISSUERS_MAX, OIDC_KEYS_FRESH, OIDC_KEYS_KEPT,
-    OIDC_TOKEN_BYTES_MAX, OIDC_WAITING_MAX,
-};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::app::App;
+use crate::limits::{
+    OIDC_ASK_PAUSE, OIDC_FETCH_TIMEOUT, OIDC_ISSUERS_MAX, OIDC_KEYS_FRESH, OIDC_KEYS_KEPT,
+    OIDC_TOKEN_BYTES_MAX, OIDC_WAITING_MAX,
+};
 use keys::KeySet;
 use token::Signed;
 

@@ -2,7 +2,6 @@
 
 use futures::FutureExt;
 use hay_common::clock::{Clock, ManualClock, SystemClock};
-use hay_common::limits::OIDC_DOCUMENT_BYTES_MAX;
 use ring::rand::SystemRandom;
 use ring::signature::{
     Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RSA_PSS_SHA256, RsaEncoding, RsaKeyPair,
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::issuer::{Issuer, Mood, encoded, message};
 use super::*;
+use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
 
 const AUDIENCE: &str = "haystore";
 

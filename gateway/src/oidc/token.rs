@@ -2,12 +2,12 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use hay_common::limits::OIDC_LEEWAY;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::keys::{Algorithm, KeySet};
+use crate::limits::OIDC_LEEWAY;
 
 /// Whether a bearer token is such a one. No key is: there are no dots in theirs.
 pub(super) fn is_signed(token: &str) -> bool {

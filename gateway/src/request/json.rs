@@ -1,10 +1,10 @@
 //! Small bodies of JSON.
 
 use hay_common::error::ErrorCode;
-use hay_common::limits::{BODY_RATE_WINDOW, DRAINED_BODY_BYTES_MAX, HTTP_JSON_BYTES_MAX};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 
+use crate::limits::{BODY_RATE_WINDOW, DRAINED_BODY_BYTES_MAX, HTTP_JSON_BYTES_MAX};
 use crate::reply::Refusal;
 use crate::request::unread::RequestBody;
 

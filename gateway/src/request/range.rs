@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use hay_common::limits::{RANGES_JOINED_BYTES, RANGES_MAX};
 use http::HeaderMap;
 use http::header::RANGE;
+
+use crate::limits::{RANGES_JOINED_BYTES, RANGES_MAX};
 
 /// One range of a header, before the size of the file is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hay_common::limits::{DRAINED_BODY_BYTES_MAX, DRAINED_BODY_TIME, UNREAD_BODY_PATIENCE};
 use http::header::{CONNECTION, EXPECT};
 use http::request::Parts;
 use http::{HeaderValue, Version};
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;
 
+use crate::limits::{DRAINED_BODY_BYTES_MAX, DRAINED_BODY_TIME, UNREAD_BODY_PATIENCE};
 use crate::portions::Taken;
 use crate::reply::Reply;
 use crate::server::usage::InWork;
@@ -171,6 +171,7 @@ mod tests {
 
     use futures::{StreamExt, stream};
     use hay_common::clock::ManualClock;
+    use hay_common::error::ErrorCode;
     use http::{Request, Response};
     use http_body_util::StreamBody;
     use tokio::sync::mpsc;
@@ -179,7 +180,6 @@ mod tests {
     use crate::memory::gauge::BufferGauge;
     use crate::reply::Refusal;
     use crate::server::usage::Usage;
-    use hay_common::error::ErrorCode;
 
     type Frames = mpsc::UnboundedReceiver<Bytes>;
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hay_client::filer::Upload;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
-use hay_common::limits::{CUT_ANEW_AT_ONCE, RPC_STREAM_DEPTH};
+use hay_common::limits::RPC_STREAM_DEPTH;
 use hay_common::model::Chunk;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
@@ -19,6 +19,7 @@ use super::stored::read_all;
 use crate::app::App;
 use crate::compose::Turns;
 use crate::ingest::finish::check_digest;
+use crate::limits::CUT_ANEW_AT_ONCE;
 
 /// The uploads that are being read, each with what is cancelled when that is over.
 pub(crate) struct Checks {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use hay_client::filer::{CameOfIt, FoundUpload, JoinUploads, Put, Upload, UploadSeen};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
-use hay_common::limits::UPLOAD_COMPLETED_AGAIN_MAX;
 use hay_common::manifest::{RootBuilder, content_hash};
 use hay_common::model::Chunk;
 use tokio_util::sync::CancellationToken;
@@ -18,6 +17,7 @@ use super::{CHUNK, Note, Ongoing, is_complete, path_of};
 use crate::app::{App, token};
 use crate::ingest::chunk::FullChunk;
 use crate::ingest::store::{Place, chunk_of, hash_of, own_or_append_at};
+use crate::limits::UPLOAD_COMPLETED_AGAIN_MAX;
 
 /// The file of an upload.
 pub(crate) struct Completed {

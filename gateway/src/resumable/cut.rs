@@ -10,9 +10,7 @@ use hay_client::filer::{Attributes, Begun, Condition, NewIds, Put, PutFile, Sess
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{
-    CHUNK_BYTES_MAX, CUT_ANEW_BYTES_MAX, CUT_BYTES_MIN, FILE_BYTES_MAX, RPC_BULK_TIMEOUT,
-};
+use hay_common::limits::{CHUNK_BYTES_MAX, CUT_BYTES_MIN, FILE_BYTES_MAX, RPC_BULK_TIMEOUT};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::sync::mpsc;
@@ -25,6 +23,7 @@ use crate::ingest::chunk::Chunker;
 use crate::ingest::cutter::{Cutter, cutter};
 use crate::ingest::digest::Digest;
 use crate::ingest::large::Gathering;
+use crate::limits::CUT_ANEW_BYTES_MAX;
 use crate::memory::rate::RateLimits;
 
 /// A file that is to be cut anew.

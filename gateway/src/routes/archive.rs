@@ -9,10 +9,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use hay_client::filer::{Caller, List, Page, Resolved};
 use hay_client::on_its_own;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{
-    ARCHIVE_FILES_AHEAD, ARCHIVE_INDEX_BYTES_MAX, ARCHIVE_LACKS_BYTES_MAX, DOWNLOAD_PIECE_BYTES,
-    LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX,
-};
+use hay_common::limits::{ARCHIVE_LACKS_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -28,6 +25,7 @@ use crate::app::{App, token};
 use crate::archive::{Archive, ArchiveFormat, Member};
 use crate::auth::Authenticated;
 use crate::download::relay::{Piece, pass, relay, send};
+use crate::limits::{ARCHIVE_FILES_AHEAD, ARCHIVE_INDEX_BYTES_MAX, DOWNLOAD_PIECE_BYTES};
 use crate::memory::archives::ArchivePlace;
 use crate::meters::RouteLabel;
 use crate::reply::{Refusal, Reply, ReplyBody};

@@ -10,7 +10,7 @@ use hay_client::filer::{
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, UploadId};
-use hay_common::limits::{CHUNK_BYTES_MAX, SMALL_BODY_BYTES_MAX};
+use hay_common::limits::CHUNK_BYTES_MAX;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::request::Parts;
 use hyper::body::Body;
@@ -32,6 +32,7 @@ use crate::ingest::chunk::{Chunker, FullChunk, Start};
 use crate::ingest::digest::Digest;
 use crate::ingest::finish::check_digest;
 use crate::ingest::store::hash_of;
+use crate::limits::SMALL_BODY_BYTES_MAX;
 use crate::reply::{Refusal, Reply};
 use crate::request::digest;
 use crate::request::query::Query;

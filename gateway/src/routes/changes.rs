@@ -6,9 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_client::filer::{ChangeKind, Changes, ChangesPage, Since, TreeChange};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{
-    CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_WAIT_MAX, CHANGES_WAIT_STEP, LIST_PAGE_MAX,
-};
+use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_WAIT_STEP, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
 use http::StatusCode;
 use http::request::Parts;
@@ -19,6 +17,7 @@ use super::table::{LIMIT, Operation, Parameter, Who, run};
 use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::limits::CHANGES_WAIT_MAX;
 use crate::reply::moment::Moment;
 use crate::reply::{self, Refusal, Reply};
 use crate::request::conditions::entity_tag;

@@ -6,9 +6,7 @@ use std::time::Duration;
 use hay_client::filer::{Change, Idempotency, Key, NewSecret};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, PrincipalId, TenantId};
-use hay_common::limits::{
-    ISSUED_TOKEN_TTL_DEFAULT, ISSUED_TOKEN_TTL_MAX, KEY_OVERLAP_DEFAULT, LIST_PAGE_DEFAULT, LIST_PAGE_MAX,
-};
+use hay_common::limits::{ISSUED_TOKEN_TTL_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
@@ -20,6 +18,7 @@ use super::table::{AFTER, LIMIT, Operation, Parameter, TENANT, Who, run};
 use super::tenants::managed;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::limits::{ISSUED_TOKEN_TTL_DEFAULT, KEY_OVERLAP_DEFAULT};
 use crate::reply::moment::Moment;
 use crate::reply::{self, Refusal, Reply};
 use crate::request::idempotency::{self, Fingerprint};

@@ -1,5 +1,5 @@
 //! The page on which people upload files with a browser. It holds nothing, so everybody gets it: all that it does is done by other calls,
-//! with the token that is entered there (decision 0079).
+//! with the token that is entered there (docs/design/large-files.md).
 
 use std::sync::LazyLock;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hay_client::filer::{Attributes, CameOfIt, FoundUpload, Upload};
 use hay_common::error::{ErrorCode, Failure, Remedy};
-use hay_common::limits::{FILE_BYTES_MAX, UPLOAD_LIFE};
+use hay_common::limits::FILE_BYTES_MAX;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use hyper::body::Body;
@@ -20,6 +20,7 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::ingest::digest::Digest;
 use crate::ingest::write_condition;
+use crate::limits::UPLOAD_LIFE;
 use crate::meters::RouteLabel;
 use crate::reply::{self, Refusal, Reply};
 use crate::request::attributes::WrittenAttributes;

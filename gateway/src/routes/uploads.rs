@@ -8,8 +8,8 @@ use hay_client::filer::{Attributes, CameOfIt, FoundUpload, Idempotency, NewIds, 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, PrincipalId, UploadId};
 use hay_common::limits::{
-    CHUNK_BYTES_MAX, FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX, UPLOAD_LIFE, UPLOAD_LIFE_MAX,
-    UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, UPLOAD_RANGES_MAX,
+    CHUNK_BYTES_MAX, FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX, UPLOAD_LIFE_MAX,
+    UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN,
 };
 use hay_common::model::Chunk;
 use http::StatusCode;
@@ -25,6 +25,7 @@ use crate::auth::Authenticated;
 use crate::ingest::body::BodyReader;
 use crate::ingest::chunk::Chunker;
 use crate::ingest::{apart, condition_print, write_condition};
+use crate::limits::{UPLOAD_LIFE, UPLOAD_RANGES_MAX};
 use crate::meters::RouteLabel;
 use crate::reply::entry::{EntryJson, sent_tag, validators};
 use crate::reply::moment::Moment;

@@ -4,10 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::limits::{
-    HTTP_HEADER_BYTES_MAX, HTTP_HEADER_TIMEOUT, HTTP_WRITE_STALL, HTTP2_STREAM_WINDOW_BYTES,
-    HTTP2_STREAMS_MAX,
-};
+use hay_common::limits::HTTP_HEADER_TIMEOUT;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -20,6 +17,7 @@ use super::stall::{StallWatch, Watched};
 use super::usage::Usage;
 use crate::app::App;
 use crate::ingest::body::STOPPING_PATIENCE;
+use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_WRITE_STALL, HTTP2_STREAM_WINDOW_BYTES, HTTP2_STREAMS_MAX};
 
 /// The pause after a failed accept: usually the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::limits::{HTTP_PLACES_CLEARED, HTTP_REST_MIN};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::usage::Usage;
+use crate::limits::{HTTP_PLACES_CLEARED, HTTP_REST_MIN};
 
 /// Who waits for a place looks again this often whether somebody rests.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use hay_common::error::ErrorCode;
-use hay_common::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
 use hay_proto::rpc::RequestContext;
 use http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
@@ -14,11 +13,11 @@ use tracing::Instrument;
 use super::request_id::{REQUEST_ID, request_id};
 use super::usage::InWork;
 use crate::app::App;
-use crate::grpc;
+use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
 use crate::meters::RouteLabel;
 use crate::reply::{Refusal, Reply};
 use crate::request::unread::RequestBody;
-use crate::routes;
+use crate::{grpc, routes};
 
 /// Marks a request that has a place among the uploads, and not among the requests in work.
 #[derive(Debug, Clone, Copy)]

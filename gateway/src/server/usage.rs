@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
-use hay_common::limits::{HTTP_HEAD_SHORT_BYTES, HTTP_HEADS_BYTES_MAX};
 use tokio::sync::Notify;
 
+use crate::limits::{HTTP_HEAD_SHORT_BYTES, HTTP_HEADS_BYTES_MAX};
 use crate::memory::gauge::BufferGauge;
 
 /// The use of one connection.

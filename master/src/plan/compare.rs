@@ -11,11 +11,11 @@
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
 use hay_common::model::VolumeState;
 
 use super::View;
 use super::mixed::may_lack;
+use crate::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
 use crate::live::VolumeReport;
 use crate::state::{Part, Volume};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX, VOLUME_CREATE_PATIENCE};
+use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 use hay_common::model::VolumeState;
 
 use super::adopt::{disputed, may_make, pass_over};
@@ -13,6 +13,7 @@ use super::garbage::littered;
 use super::growth::{growth, superseded};
 use super::leftovers::succeeded;
 use super::{Fill, View, confirm};
+use crate::limits::VOLUME_CREATE_PATIENCE;
 use crate::live::{Down, VolumeReport};
 use crate::state::{Command, Job, Part, Volume};
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::NODE_FAILED_VOLUMES_MAX;
 use hay_common::model::{SizeClass, VolumeState};
+
+use crate::limits::NODE_FAILED_VOLUMES_MAX;
 
 pub(super) use super::placement::shares;
 use super::placement::{are_crowded, placement, places};

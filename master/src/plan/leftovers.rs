@@ -1,10 +1,10 @@
 //! What is left over: volume servers that will not come back, and files that are no copies of their volumes any more.
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::STATUS_VOLUMES_MAX;
 
 use super::View;
 use super::adopt::is_unknown;
+use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
 use crate::state::Command;
 
@@ -45,7 +45,7 @@ pub struct Strays {
     pub bytes: u64,
 }
 
-/// Those of all servers that speak. They stay, for they may hold what all copies have lost (docs/decisions/0018).
+/// Those of all servers that speak. They stay, for they may hold what all copies have lost (docs/design/replication.md).
 pub fn strays(view: &View<'_>) -> Vec<Strays> {
     let mut found = Vec::new();
     for (node, known) in view.live.nodes().filter(|(node, _)| view.live.speaks(*node, view.now)) {

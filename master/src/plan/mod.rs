@@ -30,11 +30,18 @@ pub use mixed::{Held, Mixed, awaited, lose, mixed};
 pub use repair::{Cancelled, Irreparable, Repair, RepairStep, even_out, give_up, repair};
 pub use survey::{Lacking, Survey, survey};
 
-use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits;
-use hay_common::model::{SizeClass, VolumeState};
 use std::time::Duration;
 
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::limits::{
+    ACTIVE_VOLUMES_PER_CLASS, COMPACT_GARBAGE_PERCENT, VOLUME_BYTES_MAX, VOLUME_FULL_PERCENT,
+    VOLUME_ROOM_BYTES,
+};
+use hay_common::model::{SizeClass, VolumeState};
+
+use crate::limits::{
+    ACTIVE_VOLUMES_PER_CLASS_MAX, VOLUME_GROW_PERCENT, VOLUMES_PER_DISK_MANY, VOLUMES_PER_DISK_MIN,
+};
 use crate::live::{Live, LiveNode, VolumeReport};
 use crate::state::{State, Volume};
 
@@ -61,12 +68,12 @@ pub struct Policy {
 impl Default for Policy {
     fn default() -> Self {
         Self {
-            active_per_class: limits::ACTIVE_VOLUMES_PER_CLASS,
-            active_per_class_max: limits::ACTIVE_VOLUMES_PER_CLASS_MAX,
-            volume_bytes_max: limits::VOLUME_BYTES_MAX,
-            grow_percent: limits::VOLUME_GROW_PERCENT,
-            full_percent: limits::VOLUME_FULL_PERCENT,
-            free_bytes_min: limits::VOLUME_ROOM_BYTES,
+            active_per_class: ACTIVE_VOLUMES_PER_CLASS,
+            active_per_class_max: ACTIVE_VOLUMES_PER_CLASS_MAX,
+            volume_bytes_max: VOLUME_BYTES_MAX,
+            grow_percent: VOLUME_GROW_PERCENT,
+            full_percent: VOLUME_FULL_PERCENT,
+            free_bytes_min: VOLUME_ROOM_BYTES,
         }
     }
 }
@@ -156,11 +163,10 @@ impl View<'_> {
             return self.policy.volume_bytes_max;
         }
         let left = live.reserve_bytes / 2;
-        let bytes = left.saturating_mul(100) / (100 - limits::COMPACT_GARBAGE_PERCENT);
-        let count = (live.volumes.count() as u64).max(limits::VOLUMES_PER_DISK_MANY);
-        let bytes =
-            bytes.max(self.policy.free_bytes_min).saturating_mul(count) / limits::VOLUMES_PER_DISK_MANY;
-        bytes.min(live.total_bytes / limits::VOLUMES_PER_DISK_MIN).max(self.policy.free_bytes_min)
+        let bytes = left.saturating_mul(100) / (100 - COMPACT_GARBAGE_PERCENT);
+        let count = (live.volumes.count() as u64).max(VOLUMES_PER_DISK_MANY);
+        let bytes = bytes.max(self.policy.free_bytes_min).saturating_mul(count) / VOLUMES_PER_DISK_MANY;
+        bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.policy.free_bytes_min)
     }
 
     /// Whether a volume has so many percent of what it should become at the most.

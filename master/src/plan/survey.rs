@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::STATUS_VOLUMES_MAX;
 use hay_common::model::VolumeState;
 
 use super::View;
 use super::compare::{differ_now, differing, uneven};
 use super::placement::places_by_tier;
+use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
 use crate::state::{Part, Spread, Volume};
 

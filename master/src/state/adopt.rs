@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::{REPLICAS_MAX, VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER, VOLUMES_MAX};
+use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::{SizeClass, VolumeState};
 
 use super::{Class, Job, Member, Outcome, Part, Refusal, State, Volume};
+use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER, VOLUMES_MAX};
 
 /// Beyond every epoch that lost masters may have given a volume after the one that is known.
 fn beyond(epoch: Epoch) -> Epoch {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::{NODE_TEXT_BYTES_MAX, NODES_MAX, REPLICAS_MAX, VOLUMES_MAX};
+use hay_common::limits::{NODE_TEXT_BYTES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
 use super::{Command, Job, Member, NewVolume, Node, Outcome, Part, Refusal, State, Volume};
+use crate::limits::{NODES_MAX, VOLUMES_MAX};
 
 /// The epoch of a new volume.
 const FIRST_EPOCH: Epoch = Epoch(1);

@@ -158,7 +158,7 @@ pub struct State {
     /// Of those the ones that were in the map and have gone from it.
     pub dropped: BTreeSet<VolumeId>,
     /// Volumes of which each member may hold what no other has: two volumes had one number, or nobody has compared yet what servers brought.
-    /// No member of theirs gives way to another copy before all hold the same (docs/decisions/0085).
+    /// No member of theirs gives way to another copy before all hold the same (docs/design/replication.md).
     pub mixed: BTreeSet<VolumeId>,
     /// Orders over the others.
     #[serde(skip)]

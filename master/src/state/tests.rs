@@ -1,13 +1,13 @@
 use std::collections::BTreeSet;
 
 use hay_common::disk::RealDisk;
-use hay_common::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER};
 use hay_common::model::SizeClass;
 use hay_consensus::{StateError, StateMachine};
 use hay_simulated_disk::{Choices, damage};
 use proptest::prelude::*;
 
 use super::*;
+use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER};
 use crate::machine::Machine;
 
 fn node(n: u8) -> NodeId {

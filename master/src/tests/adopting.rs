@@ -1,7 +1,7 @@
 //! New masters, and a volume server that has volumes of those before them.
 
 use super::*;
-use hay_common::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER};
+use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_masters_take_over_what_servers_have_when_they_are_told_to() {

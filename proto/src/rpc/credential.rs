@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, NodeId};
-use hay_common::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 
 use super::cluster_key::SIGNATURE_BYTES;
 pub use super::cluster_key::{ClusterKey, KeyFileError, PublicKey};
 use super::verified::Verified;
 use super::{Peer, Role};
+use crate::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 
 const SIGNED_AS: &[u8] = b"haystore credential 1\0";
 const VERSION: u8 = 1;
@@ -79,7 +79,7 @@ pub(crate) struct Credential {
 
 impl Credential {
     /// Who holds it, at a time of the wall clock. It was minted by another machine's clock, which may be wrong by up to
-    /// [`CLOCK_SKEW_MAX`] (docs/decisions/0012): a cluster must not stop for that.
+    /// [`CLOCK_SKEW_MAX`] (docs/design/consensus.md): a cluster must not stop for that.
     pub(crate) fn holder(&self, now_ms: u64) -> Result<Peer, CredentialError> {
         let (skew_ms, ttl_ms) = (CLOCK_SKEW_MAX.as_millis() as u64, CREDENTIAL_TTL.as_millis() as u64);
         if now_ms >= self.expires_ms.saturating_add(skew_ms) {

@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicUsize;
 
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::RPC_CALLS_MAX;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -19,6 +18,7 @@ use super::meters::ServerMeters;
 use super::permissions::{Lifetime, lifetime, roles};
 use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
+use crate::limits::RPC_CALLS_MAX;
 
 /// Authenticates, permits, limits, times and traces the calls of services, by either binding.
 pub struct Guard {

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use futures::Stream;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{RPC_ENVELOPE_BYTES, RPC_MESSAGE_BYTES_MAX};
+use hay_common::limits::RPC_MESSAGE_BYTES_MAX;
 use prost::Message;
 use tokio::time::Sleep;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{BoxStream, Rpc, to_status};
+use crate::limits::RPC_ENVELOPE_BYTES;
 
 /// Bytes of one encoded message: its payload and what stands around it.
 pub const MESSAGE_BYTES_MAX: usize = RPC_MESSAGE_BYTES_MAX + RPC_ENVELOPE_BYTES;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
 use parking_lot::Mutex;
 use tonic::metadata::{Ascii, Binary, MetadataMap, MetadataValue};
 use tonic::{Code, Request, Response, Status};
@@ -16,6 +15,7 @@ use super::layer::{Layer, Payload, too_late, within_limit};
 use super::meters::ClientMeters;
 use super::permissions::{Lifetime, lifetime};
 use super::{Peer, RequestContext, Role, Rpc, request_id, to_failure, to_status};
+use crate::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
 
 /// Metadata that carries a credential.
 pub(crate) const CREDENTIAL_KEY: &str = "hay-credential-bin";

@@ -1,13 +1,14 @@
 //! Connections between processes: how they are dialled and served.
 
-use hay_common::limits::{
-    RPC_BULK_TIMEOUT, RPC_CALLS_MAX, RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES,
-    RPC_KEEPALIVE, RPC_STREAM_WINDOW_BYTES,
-};
+use hay_common::limits::RPC_BULK_TIMEOUT;
 use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint, Server};
 
 use super::UnaryChannel;
+use crate::limits::{
+    RPC_CALLS_MAX, RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE,
+    RPC_STREAM_WINDOW_BYTES,
+};
 
 /// The connections to one peer: bulk streams must not stand before small calls.
 #[derive(Debug, Clone)]

@@ -14,10 +14,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use h2::client::SendRequest;
 use h2::{Ping, PingPong, RecvStream, SendStream};
-use hay_common::limits::{
-    RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE, RPC_STREAM_DEPTH,
-    RPC_STREAM_WINDOW_BYTES, RPC_UNPACED_BYTES_MAX,
-};
+use hay_common::limits::RPC_STREAM_DEPTH;
 use http_body::{Body as _, Frame};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -32,6 +29,10 @@ use tonic::codegen::http::{Request, Response, Uri};
 
 use super::carry::{Carrier, Driver};
 use super::transport::{AddressError, authority};
+use crate::limits::{
+    RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE,
+    RPC_STREAM_WINDOW_BYTES, RPC_UNPACED_BYTES_MAX,
+};
 
 /// A connection for unary calls, opened at the first one and again whenever it breaks. Clones share it.
 #[derive(Clone)]

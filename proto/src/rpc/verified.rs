@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hay_common::limits::VERIFIED_TOKENS_MAX;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
+
+use crate::limits::VERIFIED_TOKENS_MAX;
 
 /// By the SHA-256 of the token: how long a look-up takes says nothing about a token that is not known.
 pub(crate) struct Verified<T>(Mutex<HashMap<[u8; 32], Arc<T>>>);

@@ -1,8 +1,7 @@
-//! Tests of the whole: the real `hay` binary as a process, driven over HTTP and by its own commands, and the
-//! rules that the source tree keeps.
+//! End-to-end tests, which run the `hay` binary and use it over HTTP and through its commands, and the rules of
+//! the source tree.
 //!
-//! Every test drives `target/release/hay`, which `make test` builds first. `docs/testing.md` says which test
-//! shows what.
+//! `make test` and `make check P=e2e` build the binary first. `docs/testing.md` describes the test levels.
 
 #[cfg(test)]
 mod harness;
@@ -78,6 +77,8 @@ mod ops;
 mod permissions;
 #[cfg(test)]
 mod quota;
+#[cfg(test)]
+mod released_names;
 #[cfg(test)]
 mod rename;
 #[cfg(test)]

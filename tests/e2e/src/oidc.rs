@@ -1,6 +1,6 @@
 //! Tokens of another issuer (OpenID Connect): whoever shows one is the user who has that identity, for as long as he has it.
 
-#[path = "../../gateway/src/oidc/issuer.rs"]
+#[path = "../../../gateway/src/oidc/issuer.rs"]
 #[expect(dead_code, reason = "the gateway's own tests ask more of it")]
 mod issuer;
 

@@ -152,7 +152,7 @@ fn tutorials_of_the_readme_do_what_they_say() {
     for copy in ["README.md", "docs/usage.md"] {
         std::fs::write(home.join(copy), &page).unwrap();
     }
-    for block in blocks_of_readme(&["Using it", "Several tenants"]) {
+    for block in blocks_of_readme(&["Storing files", "Tenants and sharing"]) {
         let block = block.replace("http://127.0.0.1:8080", &reader.server.url());
         reader.types(&block.replace("/tmp/", "elsewhere/"));
     }

@@ -74,7 +74,7 @@ fn one_seed() {
 
 fn repeat(seed: u64, sabotage: Option<&str>) -> String {
     let sabotage = sabotage.map(|name| format!("HAY_SABOTAGE={name} ")).unwrap_or_default();
-    format!("HAY_SEED={seed} {sabotage}cargo test --release -p hay-simulation one_seed -- --nocapture")
+    format!("HAY_SEED={seed} {sabotage}cargo test -p hay-simulation one_seed -- --nocapture")
 }
 
 fn start(seed: u64, sabotage: Option<&str>) -> Child {

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use hay_common::limits::COMPACT_DAMAGED_MAX;
-
 use super::{Turn, Undone};
 use crate::grpc::copy::{self, Name, Page};
+use crate::limits::COMPACT_DAMAGED_MAX;
 use crate::store::{CompactError, Compacted, Lacking, Next, StoreError};
 
 /// Gives in words what came of it.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hay_common::ids::VolumeId;
-use hay_common::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
 
 use super::{Chore, ChoreState, ChoreStatus, Undone};
+use crate::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
 
 /// One line.
 struct Entry {

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::ids::VolumeId;
-use hay_common::limits::{CHORE_REST_FACTOR, CHORES_LOOK};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::limits::{CHORE_REST_FACTOR, CHORES_LOOK};
 use crate::replicate::Replication;
 use crate::server::stopping;
 use crate::store::{Store, StoreConfig};

@@ -1,10 +1,10 @@
 //! What is done when, without a disk.
 
 use hay_common::ids::{Epoch, Incarnation};
-use hay_common::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
 use hay_common::model::{SizeClass, VolumeState};
 
 use super::*;
+use crate::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
 use crate::store::VolumeInfo;
 
 const RULES: Rules = Rules { garbage_percent: 30, scrub_every: Duration::ZERO };

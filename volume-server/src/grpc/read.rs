@@ -7,15 +7,14 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::{
-    READ_BATCHES_BYTES_MAX, READ_PART_BYTES, RPC_BATCH_ITEMS_MAX, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX,
-};
+use hay_common::limits::{RPC_BATCH_ITEMS_MAX, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX};
 use hay_proto::convert::WireId;
 use hay_proto::rpc::{BoxStream, to_status};
 use hay_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::failure;
+use crate::limits::{READ_BATCHES_BYTES_MAX, READ_PART_BYTES};
 use crate::replicate::Replication;
 use crate::server::VolumeServer;
 use crate::store::{Located, NeedleParts, ReadError, Span, Store};

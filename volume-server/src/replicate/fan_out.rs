@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::{APPEND_UNARY_BYTES_MAX, REPLICATE_BYTES_PER_S_MIN, REPLICATE_TIMEOUT};
+use hay_common::limits::{APPEND_UNARY_BYTES_MAX, REPLICATE_TIMEOUT};
 use hay_needle::State;
 use tokio::sync::oneshot;
 
@@ -14,6 +14,7 @@ use super::Replication;
 use super::lane::Lane;
 use super::standing::is_sole;
 use crate::grpc::replicate as wire;
+use crate::limits::REPLICATE_BYTES_PER_S_MIN;
 use crate::store::{Answers, AppendError, NewNeedle};
 
 impl Replication {

@@ -10,8 +10,7 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{
-    APPEND_UNARY_BYTES_MAX, FILL_BATCH_ITEMS, FILL_BYTES_PER_S, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX,
-    RPC_MESSAGE_BYTES_MAX,
+    APPEND_UNARY_BYTES_MAX, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX, RPC_MESSAGE_BYTES_MAX,
 };
 use hay_common::model::SizeClass;
 use hay_proto::rpc::DynVolume;
@@ -21,6 +20,7 @@ use super::outcome::{FillError, Work};
 use super::{Member, Replication};
 use crate::grpc::copy::{self, Copied, Name};
 use crate::grpc::failure;
+use crate::limits::{FILL_BATCH_ITEMS, FILL_BYTES_PER_S};
 use crate::server::stopping;
 use crate::store::{AppendError, Begun, NewNeedle, StoreError};
 

@@ -5,13 +5,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::{
-    APPENDS_WAITING_BYTES_MAX, APPENDS_WAITING_MAX, RPC_BATCH_ITEMS_MAX, RPC_MESSAGE_BYTES_MAX,
-};
+use hay_common::limits::{APPENDS_WAITING_MAX, RPC_BATCH_ITEMS_MAX, RPC_MESSAGE_BYTES_MAX};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Replication;
+use crate::limits::APPENDS_WAITING_BYTES_MAX;
 use crate::store::{Answers, AppendError, NewNeedle};
 
 struct Ticket {

@@ -22,13 +22,13 @@ use hay_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::{APPEND_STREAMS_VOLUME_BYTES_MAX, FILLS_AT_ONCE};
 use hay_common::model::VolumeState;
 use hay_needle::State;
 use hay_proto::rpc::DynVolume;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
+use crate::limits::{APPEND_STREAMS_VOLUME_BYTES_MAX, FILLS_AT_ONCE};
 use crate::store::{AppendError, Store, StoreError, VolumeInfo};
 use lane::Lane;
 use standing::{Part, Standing, is_sole};

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, VolumeId};
-use hay_common::limits::{FILL_AGAIN_MAX, FILL_UNREAD_MAX, HEARTBEAT_COMMAND_AGAIN};
+use hay_common::limits::HEARTBEAT_COMMAND_AGAIN;
 
 use crate::grpc::copy::Name;
+use crate::limits::{FILL_AGAIN_MAX, FILL_UNREAD_MAX};
 use crate::store::{AppendError, StoreError};
 
 /// Needles that are named to people.

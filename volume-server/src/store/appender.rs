@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use hay_common::disk::{SyncedWriteError, is_full};
 use hay_common::ids::{Cookie, Epoch, NeedleKey};
-use hay_common::limits::ASYNC_SYNC_EVERY;
 use hay_common::model::{Durability, SizeClass};
-use hay_common::work;
 use hay_needle::SUPERBLOCK_BYTES;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -22,6 +20,7 @@ use super::queue::{Answers, Control, NewNeedle, Submission, Work};
 use super::rules::{Rule, is_broken};
 use super::upkeep;
 use super::volume::Volume;
+use crate::limits::ASYNC_SYNC_EVERY;
 
 /// Starts the appender of a writable volume.
 pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
@@ -61,7 +60,7 @@ fn in_turn(appender: Appender) {
                     let _ = tokio::time::timeout(patience, volume.queue.bell().notified()).await;
                 }
             }
-            work::pass(volume.shared.disk.takes().unwrap_or_default()).await;
+            hay_blocking::pass(volume.shared.disk.takes().unwrap_or_default()).await;
             if appender.lock().turn().is_break() {
                 return;
             }

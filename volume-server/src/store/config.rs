@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use hay_common::ids::ClusterId;
 use hay_common::limits::{
-    CHECKPOINT_EVERY_BYTES, CHORE_BYTES_PER_S, COMPACT_GARBAGE_PERCENT, FREE_SPACE_RESERVE_BYTES,
-    INDEX_CACHE_BYTES, SCRUB_EVERY, VOLUME_BYTES_MAX, ZERO_AHEAD_BYTES,
+    COMPACT_GARBAGE_PERCENT, FREE_SPACE_RESERVE_BYTES, VOLUME_BYTES_MAX, ZERO_AHEAD_BYTES,
 };
 use hay_common::model::Durability;
+
+use crate::limits::{CHECKPOINT_EVERY_BYTES, CHORE_BYTES_PER_S, INDEX_CACHE_BYTES, SCRUB_EVERY};
 
 /// Where a server has its index of needles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::{FILL_ROOM_LEFT_BYTES, VOLUME_ROOM_BYTES};
+use hay_common::limits::VOLUME_ROOM_BYTES;
 use hay_common::model::SizeClass;
 use hay_needle::State;
 
@@ -19,6 +19,7 @@ use super::recover::{self, Opened, STATE_BYTES_MAX};
 use super::rules::{Rule, is_broken};
 use super::upkeep;
 use super::{Store, volume::Volume};
+use crate::limits::FILL_ROOM_LEFT_BYTES;
 
 /// What a fill finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

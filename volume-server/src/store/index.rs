@@ -8,7 +8,6 @@ use std::io;
 use std::sync::Arc;
 
 use hay_common::ids::{Cookie, NeedleKey};
-use hay_common::limits::{INDEX_CHANGES_MAX, INDEX_CHANGES_SEALED_MAX};
 use hay_needle::{
     Candidates, Change, Changes, Checkpoint, Entries, Index, NameHash, RowKeys, Slot, Superblock, Totals,
 };
@@ -17,6 +16,7 @@ use parking_lot::MutexGuard;
 use super::rows::Rows;
 use super::upkeep;
 use super::volume::Volume;
+use crate::limits::{INDEX_CHANGES_MAX, INDEX_CHANGES_SEALED_MAX};
 
 /// The index of one volume.
 pub(crate) enum NeedleIndex {

@@ -39,7 +39,6 @@ use hay_common::disk::{DirLock, SharedDisk, Space, atomic_publish};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
 use hay_common::model::SizeClass;
 use hay_common::random::SharedRandom;
-use hay_common::work;
 use hay_needle::{RowKeys, State, Superblock};
 use parking_lot::{Mutex, RwLock};
 use tokio::task::JoinHandle;
@@ -160,7 +159,7 @@ impl Store {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
-        work::blocking(self.shared.disk.as_ref(), work)
+        hay_blocking::blocking(self.shared.disk.as_ref(), work)
     }
 
     /// This server's id.

@@ -4,12 +4,12 @@ use std::io;
 
 use hay_common::disk::{DiskFile, read_exact_at};
 use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
-use hay_common::limits::{LIST_PAGE_TIME, LIST_SCAN_BYTES};
 use hay_needle::{HEADER_BYTES, Header, Seeds, Slot, resync};
 
 use super::Store;
 use super::error::ReadError;
 use super::volume::Volume;
+use crate::limits::{LIST_PAGE_TIME, LIST_SCAN_BYTES};
 
 /// (key, cookie, bytes of data)
 pub type Name = (NeedleKey, Cookie, u32);

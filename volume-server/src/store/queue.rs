@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
-use hay_common::limits::{
-    APPEND_BATCH_BYTES_MAX, APPENDS_WAITING_BYTES_MAX, APPENDS_WAITING_MAX, NEEDLE_BYTES_MAX,
-};
+use hay_common::limits::{APPENDS_WAITING_MAX, NEEDLE_BYTES_MAX};
 use hay_needle::Sums;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 
 use super::error::{AppendError, DeleteError, StoreError};
+use crate::limits::{APPEND_BATCH_BYTES_MAX, APPENDS_WAITING_BYTES_MAX};
 
 /// A needle to be stored.
 #[derive(Debug, Clone)]

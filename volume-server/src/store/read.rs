@@ -12,8 +12,6 @@ use std::sync::atomic::Ordering;
 use bytes::{Buf, Bytes};
 use hay_common::disk::read_exact_at;
 use hay_common::ids::{Cookie, NeedleKey};
-use hay_common::limits::READ_PART_BYTES;
-use hay_common::work;
 use hay_needle::{
     BLOCK_BYTES, Candidates, FRONT_BYTES_MAX, Front, NeedleError, NeedleHeader, Slot, front_len,
 };
@@ -22,6 +20,7 @@ use super::error::ReadError;
 use super::index::NeedleIndex;
 use super::rules::{Rule, is_broken};
 use super::volume::Volume;
+use crate::limits::READ_PART_BYTES;
 
 /// A needle's data, or a range of them, verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -335,7 +334,7 @@ impl Volume {
         work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let permit = self.shared.reads.clone().acquire_owned().await.map_err(|_| ReadError::Closing)?;
-        let done = work::blocking(self.shared.disk.as_ref(), move || {
+        let done = hay_blocking::blocking(self.shared.disk.as_ref(), move || {
             // Held by the work, not by a caller who may go.
             let _permit = permit;
             work()

@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use hay_common::disk::{Disk, DiskFile, OpenMode, atomic_publish, read_exact_at};
 use hay_common::ids::VolumeId;
-use hay_common::limits::CHECKPOINT_PIECE_BYTES;
 use hay_common::model::SizeClass;
 use hay_needle::{
     Checkpoint, CheckpointError, HEADER_BYTES, Header, Index, Outcome, Replay, SUPERBLOCK_BYTES, Scrub,
@@ -30,6 +29,7 @@ use super::tombstones::Journal;
 use super::upkeep;
 use super::volume::{Content, Shared, Volume};
 use super::zero::ZeroAhead;
+use crate::limits::CHECKPOINT_PIECE_BYTES;
 
 pub(super) const STATE_BYTES_MAX: u64 = 8 << 10;
 /// Pieces in which a torn tail is looked at and copied.

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 
 use hay_common::disk::{Disk, OpenMode, SharedDisk, atomic_publish, read_exact_at};
 use hay_common::ids::{Incarnation, VolumeId};
-use hay_common::limits::{INDEX_CACHE_BYTES, INDEX_SCAN_ROWS};
 use hay_kv::{Batch, Engine, KvError, LevelDb, RocksDb};
 use hay_needle::{Change, Checkpoint, Index, RowKeys, SUPERBLOCK_BYTES, Superblock, Totals};
 use parking_lot::RwLock;
@@ -15,6 +14,7 @@ use parking_lot::RwLock;
 use super::config::{IndexMode, StoreConfig};
 use super::error::{At, StoreError};
 use super::layout::VolumePaths;
+use crate::limits::{INDEX_CACHE_BYTES, INDEX_SCAN_ROWS};
 
 /// A file among those of an engine says that they are damaged, and are to be made again.
 const DAMAGED: &str = "DAMAGED";

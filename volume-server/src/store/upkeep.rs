@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hay_common::disk::publish_with;
-use hay_common::limits::{CHECKPOINT_PIECE_BYTES, CHECKPOINT_TAIL_FACTOR, ZERO_STEP_BYTES};
 use hay_common::model::Durability;
-use hay_common::work;
 use hay_needle::{Checkpoint, Index};
 
 use super::index::NeedleIndex;
 use super::volume::Volume;
+use crate::limits::{CHECKPOINT_PIECE_BYTES, CHECKPOINT_TAIL_FACTOR, ZERO_STEP_BYTES};
 
 /// Starts zeroing where too little is zeroed. For the appender alone.
 pub(crate) fn zero_ahead_if_due(volume: &Arc<Volume>) {
@@ -22,7 +21,7 @@ pub(crate) fn zero_ahead_if_due(volume: &Arc<Volume>) {
     let Some(target) = volume.zero.due(end, volume.shared.config.volume_bytes_max) else { return };
     let own = volume.clone();
     let disk = volume.shared.disk.as_ref();
-    let started = work::beside(disk, format!("zero-{}", volume.id), move || zero(&own, target));
+    let started = hay_blocking::beside(disk, format!("zero-{}", volume.id), move || zero(&own, target));
     if let Err(error) = started {
         volume.zero.abandon();
         tracing::warn!(volume = %volume.id, %error, "no thread for zeroing ahead; appends grow the file meanwhile");
@@ -60,7 +59,7 @@ pub(crate) fn checkpoint_if_due(volume: &Arc<Volume>) {
     }
     let over = Over(volume.clone());
     let disk = volume.shared.disk.as_ref();
-    let started = work::beside(disk, format!("checkpoint-{}", volume.id), move || {
+    let started = hay_blocking::beside(disk, format!("checkpoint-{}", volume.id), move || {
         over.0.warm_rows();
         checkpoint_now(&over.0);
     });

@@ -9,7 +9,6 @@ use hay_common::buffers::Buffers;
 use hay_common::clock::SharedClock;
 use hay_common::disk::{DiskFile, SharedDisk, atomic_publish};
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
-use hay_common::limits::{BLOCKING_READS_MAX, READ_PART_BYTES, READ_PARTS_SPARE};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_needle::{Scrub, Seeds, State};
 use parking_lot::{Mutex, RwLock};
@@ -28,6 +27,7 @@ use super::rules::{Rule, is_broken};
 use super::space::FreeSpace;
 use super::tombstones::Journal;
 use super::zero::ZeroAhead;
+use crate::limits::{BLOCKING_READS_MAX, READ_PART_BYTES, READ_PARTS_SPARE};
 
 /// What all volumes of a store share.
 pub(crate) struct Shared {

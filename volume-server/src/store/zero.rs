@@ -4,8 +4,9 @@
 //! would reach into what is not zeroed yet waits for the step, or, when none is under way, moves the border.
 
 use hay_common::disk::is_full;
-use hay_common::limits::{ZERO_AHEAD_BYTES_FIRST, ZERO_STEP_BYTES};
 use parking_lot::{Condvar, Mutex};
+
+use crate::limits::{ZERO_AHEAD_BYTES_FIRST, ZERO_STEP_BYTES};
 
 #[derive(Debug, Default)]
 struct Border {

@@ -14,13 +14,14 @@ use arc_swap::ArcSwap;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::SessionId;
-use hay_common::limits::{SESSION_WINDOW, SESSIONS_PER_CLIENT};
+use hay_common::limits::SESSION_WINDOW;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::rpc::DynFiler;
 use tokio::sync::Mutex;
 
 use crate::grpc::filer::open_sessions;
+use crate::limits::SESSIONS_PER_CLIENT;
 
 /// With more holders than this a session is shared no further while another can be had: the filer remembers the
 /// answers to [`SESSION_WINDOW`] commands of a session, and a command in flight must stay among them.

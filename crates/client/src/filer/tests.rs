@@ -2,11 +2,11 @@ use std::sync::atomic::Ordering;
 
 use hay_common::clock::ManualClock;
 use hay_common::ids::EntryId;
-use hay_common::limits::SESSIONS_PER_CLIENT;
 use hay_common::random::SeededRandom;
 use hay_proto::convert::WireId;
 
 use super::*;
+use crate::limits::SESSIONS_PER_CLIENT;
 use crate::testing::{FakeFiler, Fate};
 
 const TOKEN: Caller = Caller { token_hash: [4; 32], tree: None };

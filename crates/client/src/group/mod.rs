@@ -16,12 +16,14 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
-use hay_common::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT, GROUP_PATIENCE, GROUP_TRY};
+use hay_common::limits::{GROUP_PATIENCE, GROUP_TRY};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::rpc::transport::{AddressError, Channels};
 use hay_proto::rpc::{leader_of, to_failure};
 use tonic::{Request, Response, Status};
+
+use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};
 
 pub use filers::filers;
 pub use masters::masters;

@@ -5,7 +5,7 @@ use futures::stream::{self, Stream, StreamExt};
 use hay_common::checksum::crc32c_append;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
-use hay_common::limits::{APPEND_COPIED_BYTES_MAX, LIST_NEEDLES_PAGE_MAX, RPC_CARRIED_BYTES_MAX};
+use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, RPC_CARRIED_BYTES_MAX};
 use hay_common::model::{Codec, LeasedVolume};
 use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
 use hay_proto::rpc::{BoxStream, DynVolume, alone, in_process, to_failure};
@@ -13,6 +13,7 @@ use hay_proto::v1::{self, append_part::Part};
 use tonic::Request;
 
 use super::only;
+use crate::limits::APPEND_COPIED_BYTES_MAX;
 use crate::replicas::{ListPlace, ListedNeedle, ListedPage};
 use crate::volume::{Chore, ChoreState, ChoreStatus, NeedleRange, Parts, VolumeReport, VolumeServerStatus};
 

@@ -12,9 +12,7 @@ use arc_swap::ArcSwap;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{
-    ADDRESS_AVOIDED, LEASE_AGAIN, LEASE_BELIEVED, LEASE_WAIT, VOLUME_AVOIDED, VOLUMES_AVOIDED_MAX,
-};
+use hay_common::limits::{VOLUME_AVOIDED, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
@@ -24,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use super::locations::Locations;
 use super::types::{Writable, WriteLease};
 use crate::grpc::master as grpc;
+use crate::limits::{ADDRESS_AVOIDED, LEASE_AGAIN, LEASE_BELIEVED, LEASE_WAIT};
 
 /// Between tries for a lease while there is none that is good for everything. The last pause is kept up for ever.
 const RETRY: RetryPolicy = RetryPolicy {

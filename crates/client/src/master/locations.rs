@@ -13,9 +13,6 @@ use futures::StreamExt;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{
-    LOCATE_CONFIRM_AGAIN, LOCATE_PATIENCE, LOCATIONS_CACHED_MAX, LOCATIONS_KEPT, LOCATIONS_PER_FETCH,
-};
 use hay_common::model::LeasedVolume;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
@@ -25,6 +22,9 @@ use tokio::sync::Mutex;
 
 use super::types::{VolumeInfo, VolumePage};
 use crate::grpc::master as grpc;
+use crate::limits::{
+    LOCATE_CONFIRM_AGAIN, LOCATE_PATIENCE, LOCATIONS_CACHED_MAX, LOCATIONS_KEPT, LOCATIONS_PER_FETCH,
+};
 use crate::places::Places;
 use crate::tasks::on_its_own;
 

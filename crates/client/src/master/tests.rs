@@ -2,10 +2,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::clock::ManualClock;
-use hay_common::limits::{LOCATE_CONFIRM_AGAIN, LOCATIONS_KEPT, VOLUME_AVOIDED};
+use hay_common::limits::VOLUME_AVOIDED;
 use hay_common::random::SeededRandom;
 
 use super::*;
+use crate::limits::{LOCATE_CONFIRM_AGAIN, LOCATIONS_KEPT};
 use crate::testing::{FakeMaster, until};
 
 fn start(master: &Arc<FakeMaster>) -> (MasterClient, Arc<ManualClock>) {
@@ -200,7 +201,7 @@ async fn writers_go_around_a_server_that_fails_where_they_can() {
     }
     client.avoid_server("here:1");
     assert_eq!(id(&client, SizeClass::Small).await, 2, "one that may fail is better than none");
-    clock.advance(hay_common::limits::ADDRESS_AVOIDED);
+    clock.advance(crate::limits::ADDRESS_AVOIDED);
     assert_eq!(id(&client, SizeClass::Small).await, 2);
 }
 
@@ -218,7 +219,7 @@ async fn a_full_server_comes_after_one_that_failed_and_room_is_looked_for_in_the
     assert!(client.may_have_room(SizeClass::Small).await, "what was wrong with the other one may pass");
     client.avoid_full_server("down:1");
     assert!(!client.may_have_room(SizeClass::Small).await && client.may_have_room(SizeClass::Large).await);
-    clock.advance(hay_common::limits::ADDRESS_AVOIDED);
+    clock.advance(crate::limits::ADDRESS_AVOIDED);
     assert!(client.may_have_room(SizeClass::Small).await);
 }
 
@@ -229,7 +230,7 @@ async fn before_all_are_taken_for_full_a_lease_that_may_know_of_others_is_asked_
     let (client, clock) = start(&master);
     assert_eq!(id(&client, SizeClass::Small).await, 2);
     master.volumes.lock().insert(4, "late:1".to_owned());
-    clock.advance(hay_common::limits::LEASE_BELIEVED);
+    clock.advance(crate::limits::LEASE_BELIEVED);
     client.avoid_full_server("full:1");
     assert!(client.may_have_room(SizeClass::Small).await);
     assert_eq!(id(&client, SizeClass::Small).await, 4);

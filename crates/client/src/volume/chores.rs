@@ -2,10 +2,10 @@
 
 use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
-use hay_common::limits::CHORE_ASKED_WAIT;
 
 use super::{VolumeClient, silent};
 use crate::grpc;
+use crate::limits::CHORE_ASKED_WAIT;
 
 /// What is done to a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,10 +9,11 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{READ_HEDGE_AFTER, READ_HEDGE_AVOIDED, READ_REPLICA_TIMEOUT, RPC_BULK_PART_BYTES};
+use hay_common::limits::RPC_BULK_PART_BYTES;
 
 use super::{Data, NeedleRange, Parts, VolumeClient, silent};
 use crate::grpc;
+use crate::limits::{READ_HEDGE_AFTER, READ_HEDGE_AVOIDED, READ_REPLICA_TIMEOUT};
 use crate::places::Places;
 
 impl VolumeClient {

@@ -2,10 +2,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt};
-use hay_common::limits::{APPEND_COPIED_BYTES_MAX, READ_HEDGE_AFTER};
 use hay_proto::rpc::{RequestContext, RequestId};
 
 use super::*;
+use crate::limits::{APPEND_COPIED_BYTES_MAX, READ_HEDGE_AFTER};
 use crate::places::Places;
 use crate::testing::FakeVolume;
 

@@ -1,10 +1,10 @@
 use std::sync::atomic::Ordering;
 
 use hay_common::clock::ManualClock;
-use hay_common::limits::LEASE_AGAIN;
 use hay_common::random::SeededRandom;
 
 use super::*;
+use crate::limits::LEASE_AGAIN;
 use crate::peers::Peers;
 use crate::testing::{FakeMaster, FakeVolume};
 

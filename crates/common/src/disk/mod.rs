@@ -4,7 +4,7 @@
 //! that was swapped out, where files live in it).
 //!
 //! Calls that change something know the line that they come from (`#[track_caller]`). Those lines are the crash points: a disk of the
-//! tests ends its process at each of them (decision 0089).
+//! tests ends its process at each of them (docs/design/volume-store.md).
 
 mod publish;
 mod real;
@@ -70,7 +70,7 @@ pub trait Disk: Send + Sync + 'static {
     /// `WouldBlock` when another process has it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
     /// `None`: its calls block, and belong on threads that may. A simulated disk, whose calls return at once, says how much
-    /// simulated time the next piece of work takes; it is done in turn with everything else (see [`crate::work`]).
+    /// simulated time the next piece of work takes; it is done in turn with everything else (see `hay-blocking`).
     fn takes(&self) -> Option<Duration> {
         None
     }

@@ -23,7 +23,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use hay_common::disk::SharedDisk;
-use hay_common::work;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
@@ -182,7 +181,8 @@ impl Formed {
     ) -> Result<(), Refusal> {
         let (disk, to) = (self.disk.clone(), path.clone());
         let on = disk.clone();
-        let written = work::blocking(on.as_ref(), move || kind.publish(disk.as_ref(), &to, &body)).await;
+        let written =
+            hay_blocking::blocking(on.as_ref(), move || kind.publish(disk.as_ref(), &to, &body)).await;
         let written = written.map_err(std::io::Error::other).and_then(|written| written);
         written.map_err(|error| Refusal::Disk(format!("{}: {error}", path.display())))
     }

@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use hay_common::ids::MemberId;
-use hay_common::limits::{RAFT_FORMATION_EVERY, RAFT_FORMATION_TIMEOUT};
 use hay_common::random::SharedRandom;
 use openraft::BasicNode;
 use tokio::sync::watch;
 
+use super::decide::{Hindrance, Me, Step, decide, hindrance, other_group};
+use super::{Description, Formation, FormationId, Formed};
 use crate::error::Refusal;
+use crate::limits::{RAFT_FORMATION_EVERY, RAFT_FORMATION_TIMEOUT};
 use crate::network::Network;
 use crate::transport::CallKind;
 use crate::types::Raft;
 use crate::wire::{self, JoinRequest};
-
-use super::decide::{Hindrance, Me, Step, decide, hindrance, other_group};
-use super::{Description, Formation, FormationId, Formed};
 
 /// A new member on its way into a group.
 pub(crate) struct Forming {

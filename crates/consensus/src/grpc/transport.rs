@@ -7,15 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use hay_common::limits::{RAFT_MEMBERS_MAX, RAFT_REDIAL_AFTER};
 use hay_proto::rpc::transport::{AddressError, Channels};
 use hay_proto::rpc::{Credentials, DynRaft, in_process, remote_raft, set_timeout};
 use parking_lot::Mutex;
 use tonic::{Request, Status};
 
-use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
-
 use super::convert::{ack_in, envelope_out, error_in, part_out};
+use crate::limits::{RAFT_MEMBERS_MAX, RAFT_REDIAL_AFTER};
+use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
 
 /// Carries a group's messages over gRPC. Connections are opened at first use and kept; one that has gone silent is made
 /// anew, because TCP may take minutes to notice that its other end has come back.

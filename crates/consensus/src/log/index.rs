@@ -3,11 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use hay_common::limits::LOG_CACHE_BYTES;
-
-use crate::types::{Entry, LogId};
-
 use super::segment::Segment;
+use crate::limits::LOG_CACHE_BYTES;
+use crate::types::{Entry, LogId};
 
 /// Where an entry's record stands.
 #[derive(Clone)]

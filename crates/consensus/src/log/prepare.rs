@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
+use hay_blocking::Orders;
 use hay_common::disk::{DiskFile, OpenMode, SharedDisk};
 use hay_common::ids::ClusterId;
-use hay_common::work::Orders;
 
 use super::segment::{self, FIRST_RECORD, Segment};
 

@@ -12,7 +12,7 @@
 //! ```
 //! Numbers are little endian. Magic, mark and the header's checksum stay where they are in every format to come.
 
-use hay_common::limits::LOG_RECORD_BYTES_MAX;
+use crate::limits::LOG_RECORD_BYTES_MAX;
 
 /// Bytes before the data.
 pub(crate) const HEADER_BYTES: usize = 72;

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hay_common::disk::{SharedDisk, read_exact_at};
-use hay_common::limits::{LOG_SEGMENT_BYTES_FIRST, MIB};
-
-use crate::error::StartError;
-use crate::types::LogId;
+use hay_common::limits::MIB;
 
 use super::hard_state::HardStateFile;
 use super::index::{LogIndex, Place};
 use super::prepare::{Order, Preparer, prepare};
 use super::segment::{self, FIRST_RECORD, Name, Scan, Segment};
 use super::writer::{LogConfig, LogHandle, Opened};
+use crate::error::StartError;
+use crate::limits::LOG_SEGMENT_BYTES_FIRST;
+use crate::types::LogId;
 
 struct Found {
     segment: Arc<Segment>,

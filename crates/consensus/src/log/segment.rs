@@ -7,7 +7,7 @@
 //! ```
 //! The salt is drawn for each use of the file. Salt + generation (modulo 2^64) is the segment's mark, which each of its records carries.
 //! Records hold what clients store, and behind the last one stands what the file held before. Who does not know the salt can't have any of that
-//! pass for a record (decision 0083).
+//! pass for a record (docs/design/consensus.md).
 //!
 //! Format 1 has no salt, and zeros from 44 on: the mark is the generation, which anybody can guess. Such a segment is read, and gets no
 //! further record.

@@ -7,19 +7,17 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use hay_common::disk::read_exact_at;
-use hay_common::limits::{LOG_ENTRIES_SENT_BYTES, LOG_RECORD_BYTES_MAX};
-use hay_common::work;
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftLogReader, StorageIOError};
 use tokio::sync::{oneshot, watch};
-
-use crate::apply::Reached;
-use crate::types::{Entry, LogId, StorageError, Types, Vote};
 
 use super::index::{Located, Place};
 use super::payload;
 use super::record::{Found, HEADER_BYTES, Header};
 use super::writer::{LogHandle, NewRecord, Request, stopped};
+use crate::apply::Reached;
+use crate::limits::{LOG_ENTRIES_SENT_BYTES, LOG_RECORD_BYTES_MAX};
+use crate::types::{Entry, LogId, StorageError, Types, Vote};
 
 /// The log as openraft sees it, and a reader of it.
 #[derive(Clone)]
@@ -40,7 +38,7 @@ impl LogStore {
             return Ok(located.into_iter().filter_map(in_memory).collect());
         }
         let log = self.log.clone();
-        let read = work::blocking(self.log.disk.as_ref(), move || read_blocking(&log, located)).await;
+        let read = hay_blocking::blocking(self.log.disk.as_ref(), move || read_blocking(&log, located)).await;
         match read.map_err(|e| StorageIOError::read_logs(AnyError::new(&e)))? {
             Ok(entries) => Ok(entries),
             Err((id, error)) => Err(StorageIOError::read_log_entry(id, AnyError::new(&error)).into()),

@@ -7,25 +7,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use hay_blocking::Orders;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::ClusterId;
-use hay_common::limits::LOG_SEGMENTS_SPARE;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
-use hay_common::work::Orders;
 use metrics::Counter;
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use crate::room::Room;
-use crate::types::{LogId, Types, Vote};
 
 use super::hard_state::{HardState, HardStateFile};
 use super::index::{LogIndex, Place};
 use super::prepare::{Order, Preparer};
 use super::record::{HEADER_BYTES, Header, record_bytes};
 use super::segment::{self, FIRST_RECORD, Segment};
+use crate::limits::LOG_SEGMENTS_SPARE;
+use crate::room::Room;
+use crate::types::{LogId, Types, Vote};
 
 /// What the log must be told.
 pub(crate) struct LogConfig {
@@ -66,7 +65,7 @@ pub(crate) struct Shared {
     /// Rides in the next record: knowing it later is enough, so it costs no sync of its own.
     pub(crate) committed: Mutex<Option<LogId>>,
     /// Whether no other member has entries of this log or is about to get some. Only then appends don't wait for the disk with `async`: what
-    /// others hold must not be lost here (decision 0087). A start finds it out when it is done, and the first entry that names others ends it.
+    /// others hold must not be lost here (docs/design/consensus.md). A start finds it out when it is done, and the first entry that names others ends it.
     pub(crate) is_alone: AtomicBool,
     pub(crate) counters: LogCounters,
     pub(crate) room: Arc<Room>,

@@ -11,11 +11,12 @@ use bytes::Bytes;
 use futures::future::join_all;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits;
+use hay_common::limits::{LOG_SEGMENT_BYTES, PROPOSALS_WAITING_MAX};
 use hay_common::model::Durability;
 
 use super::disk::{Failing, FailingDisk};
 use super::{Journal, command, config, start};
+use crate::limits::{COMMAND_BYTES_MAX, LOG_SEGMENTS_SPARE, PROPOSALS_IN_FLIGHT};
 use crate::{Group, GroupConfig, ProposeError, ReadError, StartError};
 
 fn number(reply: &Bytes) -> u64 {
@@ -81,7 +82,7 @@ fn a_proposal_is_synced_while_the_one_before_it_is_applied() {
     let before = group.status().counters.syncs;
     let applying = journal.0.lock();
     let mut answers = Vec::new();
-    for n in 0..limits::PROPOSALS_IN_FLIGHT as u64 {
+    for n in 0..PROPOSALS_IN_FLIGHT as u64 {
         let own = group.clone();
         answers.push(runtime.spawn(async move { own.propose(command(n)).await }));
         let mut looks = 0;
@@ -144,7 +145,7 @@ async fn what_waits_is_bounded() {
     // On one thread nothing is taken from the queue until this task waits.
     let mut waiting = Vec::new();
     let mut refused = 0;
-    for n in 0..limits::PROPOSALS_WAITING_MAX as u64 + 10 {
+    for n in 0..PROPOSALS_WAITING_MAX as u64 + 10 {
         let mut proposal = Box::pin(group.propose(command(n % 10)));
         match futures::poll!(&mut proposal) {
             std::task::Poll::Ready(Err(ProposeError::Overloaded(_))) => refused += 1,
@@ -155,11 +156,11 @@ async fn what_waits_is_bounded() {
     assert_eq!(refused, 10);
     let answered = join_all(waiting).await;
     assert!(answered.iter().all(Result::is_ok));
-    assert_eq!(journal.commands().len(), limits::PROPOSALS_WAITING_MAX);
+    assert_eq!(journal.commands().len(), PROPOSALS_WAITING_MAX);
 
-    let huge = Bytes::from(vec![0; limits::COMMAND_BYTES_MAX + 1]);
+    let huge = Bytes::from(vec![0; COMMAND_BYTES_MAX + 1]);
     assert!(matches!(group.propose(huge).await, Err(ProposeError::TooLarge { .. })));
-    let largest = Bytes::from(vec![0; limits::COMMAND_BYTES_MAX]);
+    let largest = Bytes::from(vec![0; COMMAND_BYTES_MAX]);
     group.propose(largest).await.unwrap();
     group.shutdown().await.unwrap();
 }
@@ -192,7 +193,7 @@ async fn snapshots_bound_the_log_and_bring_a_new_machine_up_to_date() {
         spare += usize::from(name.starts_with("spare-"));
     }
     assert!(live < 12, "{live} segments are left of about 20 written");
-    assert!(spare <= limits::LOG_SEGMENTS_SPARE, "{spare} spare segments");
+    assert!(spare <= LOG_SEGMENTS_SPARE, "{spare} spare segments");
 
     // A machine in memory starts from the snapshot and the rest of the log.
     let (group, journal) = start(config).await.unwrap();
@@ -421,7 +422,7 @@ async fn proposer_figures() {
     };
     let rounds: u64 = std::env::var("HAY_BENCH_ROUNDS").ok().and_then(|r| r.parse().ok()).unwrap_or(200);
     let clock = hay_common::clock::SystemClock::shared();
-    let config = GroupConfig { segment_bytes: limits::LOG_SEGMENT_BYTES, ..config(dir.path()) };
+    let config = GroupConfig { segment_bytes: LOG_SEGMENT_BYTES, ..config(dir.path()) };
     let (group, _) = start(config).await.unwrap();
     for callers in [1u64, 16, 64] {
         let before = (group.status().counters, clock.monotonic());

@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::StreamExt;
-use hay_common::limits::{
-    RAFT_SNAPSHOT_FILES_MAX, RAFT_SNAPSHOT_STALL, RPC_BULK_PART_BYTES, RPC_STREAM_DEPTH,
-};
+use hay_common::limits::{RPC_BULK_PART_BYTES, RPC_STREAM_DEPTH};
 use tokio::sync::mpsc;
 
+use super::{add_file, safe_name};
+use crate::limits::{RAFT_SNAPSHOT_FILES_MAX, RAFT_SNAPSHOT_STALL};
 use crate::snapshot::IncomingDir;
 use crate::transport::{ArrivingParts, FilePart, SnapshotEnd, SnapshotPart, TransportError};
-
-use super::{add_file, safe_name};
 
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use hay_common::limits::{RAFT_SNAPSHOT_STALL, RPC_BULK_PART_BYTES, RPC_STREAM_DEPTH};
+use hay_common::limits::{RPC_BULK_PART_BYTES, RPC_STREAM_DEPTH};
 use tokio::sync::mpsc;
 
+use super::add_file;
+use crate::limits::RAFT_SNAPSHOT_STALL;
 use crate::snapshot::SnapshotDir;
 use crate::transport::{
     Acks, Envelope, FilePart, Parts, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError,
 };
-
-use super::add_file;
 
 type Outgoing = mpsc::Sender<io::Result<SnapshotPart>>;
 

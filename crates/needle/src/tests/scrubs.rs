@@ -1,9 +1,10 @@
 //! Parts of a file that must be whole, and what is written down of them.
 
-use super::{KEY, record, superblock, unhex};
-use crate::*;
 use hay_common::ids::{Cookie, Incarnation, VolumeId};
-use hay_common::limits::DAMAGED_NEEDLES_MAX;
+
+use super::{KEY, record, superblock, unhex};
+use crate::limits::DAMAGED_NEEDLES_MAX;
+use crate::*;
 
 fn scrub() -> Scrub {
     let block = superblock();

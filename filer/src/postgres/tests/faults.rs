@@ -1,10 +1,10 @@
 //! Hostile text, and a database that goes away.
 
 use hay_common::ids::{EntryId, PrincipalId};
+use hay_namespace::query::{self, ListQuery, WantedChunks};
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::namespace::query::{self, ListQuery, WantedChunks};
 
 /// Texts that would do something if they ever stood in a statement.
 const HOSTILE: [&str; 7] = [

@@ -11,14 +11,14 @@ use std::sync::OnceLock;
 use hay_common::clock::SystemClock;
 use hay_common::ids::SessionId;
 use hay_common::random::SystemRandom;
+use hay_namespace::command::*;
+use hay_namespace::model::*;
+use hay_namespace::rows::MemoryRows;
+use hay_namespace::schema::values::*;
 use hay_real_postgres::Postgres as Server;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
-use crate::namespace::command::*;
-use crate::namespace::model::*;
-use crate::namespace::rows::MemoryRows;
-use crate::schema::values::*;
 
 const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(5));
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use hay_namespace::rows::Order;
+use hay_namespace::schema::keys::Family;
 use tokio_postgres::types::ToSql;
 
 use super::*;
-use crate::namespace::rows::Order;
 use crate::postgres::statements::Statement;
 use crate::postgres::tables::table_of;
-use crate::schema::keys::Family;
 
 /// The plan of a statement with these values, a line each.
 async fn plan(

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
+use hay_namespace::rows::{Order, Walk};
+use hay_namespace::schema::keys::Key;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::namespace::rows::{Order, Walk};
-use crate::schema::keys::Key;
 
 /// A key of some row, or a bound that is shorter or longer than any.
 fn bound(random: &mut StdRng, all: &[Key]) -> Key {

@@ -1,11 +1,11 @@
 //! Filers of an older and of a newer program side by side.
 
 use hay_consensus::switchboard::Switchboard;
+use hay_namespace::schema::values::STATE_VERSION;
 use hay_real_postgres::Postgres as Server;
 
 use super::group::{ADDRESSES, eventually, join_as, leader};
 use super::*;
-use crate::schema::values::STATE_VERSION;
 
 /// As a program would be that has commands do something new.
 const NEWER: u8 = STATE_VERSION + 1;

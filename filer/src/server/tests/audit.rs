@@ -2,19 +2,19 @@
 
 use hay_common::audit::{Action as Deed, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
+use hay_namespace::audit::ReadBy;
+use hay_namespace::audit::query::AuditQuery;
+use hay_namespace::charging::report::Period;
+use hay_namespace::charging::shared::SharedQuery;
+use hay_namespace::command::{Caller, Change};
+use hay_namespace::feed::query::{ChangesQuery, Since};
+use hay_namespace::schema::charging::Side;
+use hay_namespace::schema::values::Access;
 use hay_proto::rpc::{RequestId, to_failure, with_request_id};
 
 use super::feed::administer;
 use super::group::eventually;
 use super::*;
-use crate::namespace::audit::ReadBy;
-use crate::namespace::audit::query::AuditQuery;
-use crate::namespace::charging::report::Period;
-use crate::namespace::charging::shared::SharedQuery;
-use crate::namespace::command::{Caller, Change};
-use crate::namespace::feed::query::{ChangesQuery, Since};
-use crate::schema::charging::Side;
-use crate::schema::values::Access;
 use crate::server::{permissions, uploads};
 
 async fn records(filer: &Filer, chain: Chain) -> Vec<Record> {

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_common::ids::BackupId;
 use hay_common::model::Location;
+use hay_namespace::apply::Refusal;
+use hay_namespace::rows::{MemoryRows, Order, Rows, Walk};
 use hay_proto::rpc::to_failure;
 
 use super::super::backup::{Rows as BackupRows, Source, hand_out, remove_unread};
 use super::collecting::{Servers, collect, until};
 use super::*;
-use crate::namespace::apply::Refusal;
-use crate::namespace::rows::{MemoryRows, Order, Rows, Walk};
 use crate::store::{Effort, Exported, Restore, RestoreError, export_rows, restore};
 
 /// Files that are there at a time.

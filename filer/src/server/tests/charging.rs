@@ -3,19 +3,19 @@
 use hay_common::charging::Charging;
 use hay_common::clock::ManualClock;
 use hay_common::ids::ContentHash;
-use hay_common::limits::LOG_TIME_JUMP_MAX;
 use hay_common::model::Durability;
+use hay_namespace::charging::reckon::page;
+use hay_namespace::charging::{Metering, Next, Reckoned, state};
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::limits::LOG_TIME_JUMP_MAX;
+use hay_namespace::model::START_MS;
+use hay_namespace::rows::{Rows, read};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::UsageRow;
 use hay_proto::rpc::to_failure;
 use hay_proto::v1::usage_request::Ask;
 
 use super::*;
-use crate::namespace::charging::reckon::page;
-use crate::namespace::charging::{Metering, Next, Reckoned, state};
-use crate::namespace::command::{Op, Reply};
-use crate::namespace::model::START_MS;
-use crate::namespace::rows::{Rows, read};
-use crate::schema::keys;
-use crate::schema::values::UsageRow;
 use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::join_all;
 use hay_common::clock::Clock;
 use hay_common::ids::{EntryId, TenantId};
+use hay_namespace::command::{Action, Administer, Caller, Change, ClientCommand, Op, Reply};
+use hay_namespace::feed::query::{self, ChangesPage, ChangesQuery};
+use hay_namespace::model::staff;
+use hay_namespace::people::PeopleChange;
+use hay_namespace::permissions::{Grantee, Permit, PermitChange};
+use hay_namespace::schema::values::{Access, Role, Sort};
+use hay_namespace::spaces::{ChangeSpace, NewSpace, SpaceDeed};
+use hay_namespace::tenants::NewKey;
 use hay_permissions::Relation;
 use hay_proto::rpc::to_failure;
 use hay_proto::v1::changes_request::Since;
 use hay_real_postgres::Postgres as Server;
 
 use super::*;
-use crate::namespace::command::{Action, Administer, Caller, Change, ClientCommand, Op, Reply};
-use crate::namespace::feed::query::{self, ChangesPage, ChangesQuery};
-use crate::namespace::model::staff;
-use crate::namespace::people::PeopleChange;
-use crate::namespace::permissions::{Grantee, Permit, PermitChange};
-use crate::namespace::spaces::{ChangeSpace, NewSpace, SpaceDeed};
-use crate::namespace::tenants::NewKey;
-use crate::schema::values::{Access, Role, Sort};
 
 async fn ask(filer: &Filer, since: Option<Since>, wait_ms: u32) -> Result<v1::ChangesReply, ErrorCode> {
     let request = v1::ChangesRequest { caller: caller(), since, limit: 10, wait_ms, ..Default::default() };

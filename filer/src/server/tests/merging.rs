@@ -174,7 +174,7 @@ async fn one_copy_is_kept_for_all_tenants_that_have_the_content() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_copies_than_are_compared_at_once_are_joined_in_one_pass() {
     let stage = Stage::new(3, 4).await;
-    let tenants = 3 * hay_common::limits::MERGE_COPIES_MAX;
+    let tenants = 3 * hay_namespace::limits::MERGE_COPIES_MAX;
     for tenant in 2..tenants {
         stage.put(tenant, 3, Codec::PLAIN, content()).await;
     }

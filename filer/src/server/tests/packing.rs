@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::future::BoxFuture;
 use hay_client::writer::{Stored, Together};
 use hay_common::ids::{Cookie, CopyId, Epoch, VolumeId};
-use hay_common::limits::STAGE_BYTES_DEFAULT;
 use hay_common::staged::StagedData;
+use hay_namespace::command::{Action, Administer, Change, ClientCommand};
+use hay_namespace::schema::values::Quota;
 use hay_real_postgres::Postgres as Server;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::namespace::command::{Action, Administer, Change, ClientCommand};
-use crate::schema::values::Quota;
+use crate::limits::STAGE_BYTES_DEFAULT;
 use crate::server::core::Sent;
 
 /// A volume as the packer sees it.

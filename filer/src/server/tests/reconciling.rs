@@ -9,13 +9,13 @@ use hay_client::replicas::{ListPlace, ListedNeedle, ListedPage};
 use hay_client::volume::NeedleRange;
 use hay_common::backup::BackupPart;
 use hay_common::ids::{BackupId, Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
-use hay_common::limits::{MERGE_EVERY, STRAY_AGE};
 use hay_common::model::{SizeClass, VolumeState};
+use hay_namespace::command::Op;
 use parking_lot::Mutex;
 
 use super::conversion::shared;
 use super::*;
-use crate::namespace::command::Op;
+use crate::limits::{MERGE_EVERY, STRAY_AGE};
 
 type Name = (NeedleKey, Cookie);
 

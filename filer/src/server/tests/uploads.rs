@@ -1,15 +1,15 @@
 //! Uploads that take several requests, as a whole filer tells of them.
 
 use hay_common::ids::{ContentHash, UploadId};
+use hay_namespace::command::{Action, Caller, NewContent};
+use hay_namespace::schema::uploads::Arrival;
+use hay_namespace::uploads::query::Found;
+use hay_namespace::uploads::{BeginUpload, CompleteUpload, Seen, Uploading};
 use hay_real_postgres::Postgres as Server;
 
 use super::conversion::shared;
 use super::feed::act;
 use super::*;
-use crate::namespace::command::{Action, Caller, NewContent};
-use crate::namespace::uploads::query::Found;
-use crate::namespace::uploads::{BeginUpload, CompleteUpload, Seen, Uploading};
-use crate::schema::uploads::Arrival;
 use crate::server::uploads::{Asked, Told};
 
 /// Who completed it may have lost his connection while that waited for the standby: then everybody sees the file all the same.

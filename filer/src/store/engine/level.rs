@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use hay_kv::KvError;
 use hay_kv::leveldb::{LevelDb, LevelOptions, Snapshot};
+use hay_namespace::rows::{Order, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::Key;
 
 use super::{Changes, Tier};
-use crate::namespace::rows::{Order, RowsError, Visit, Walk};
-use crate::schema::keys::Key;
 
 /// Bytes of a table.
 const TABLE_BYTES: usize = 2 << 20;

@@ -6,12 +6,12 @@ use std::io::{self, BufWriter};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, Visit};
+use hay_namespace::schema::keys::Key;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::rows_file::{RowsWriter, at, read_rows};
 use super::{Changes, EngineError};
-use crate::namespace::rows::{MemoryRows, Order, Rows, RowsError, Visit};
-use crate::schema::keys::Key;
 
 /// The file in a database's directory.
 pub const NAME: &str = "rows";

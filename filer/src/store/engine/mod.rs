@@ -29,9 +29,10 @@ use self::memory::{Memory, MemoryMoment};
 use self::rocks::{Rocks, RocksMoment};
 use self::rows_file::Damaged;
 pub(super) use self::rows_file::{RowsWriter, read_rows};
+use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::Key;
+
 use self::tenants::{Tenants, TenantsMoment};
-use crate::namespace::rows::{Order, Rows, RowsError, Visit, Walk};
-use crate::schema::keys::Key;
 
 /// The engine of the path index (`storage.path_index.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -4,8 +4,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use hay_common::limits::{MEMTABLE_BYTES, MEMTABLE_PART_BYTES, MEMTABLE_PARTS_MAX, MEMTABLES_MAX};
 use hay_common::process;
+use hay_namespace::rows::{Order, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::Key;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType,
@@ -15,8 +16,7 @@ use rocksdb::{
 };
 
 use super::{Changes, EngineError, Tier};
-use crate::namespace::rows::{Order, RowsError, Visit, Walk};
-use crate::schema::keys::Key;
+use crate::limits::{MEMTABLE_BYTES, MEMTABLE_PART_BYTES, MEMTABLE_PARTS_MAX, MEMTABLES_MAX};
 
 /// Files that RocksDB keeps open: those of a billion paths. To open one again takes a millisecond. It remembers them in 64 parts, of which some are
 /// full long before all are: there must be many more places than files.

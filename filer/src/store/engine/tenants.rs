@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use hay_common::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, TENANT_FAMILIES_MAX};
+use hay_namespace::rows::{Order, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
 use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
@@ -18,8 +19,7 @@ use rocksdb::{
 
 use super::rocks::{at, failed, found, options, show, within, without_log};
 use super::{Changes, Tier};
-use crate::namespace::rows::{Order, RowsError, Visit, Walk};
-use crate::schema::keys::{self, Family, ID_BYTES, Key};
+use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, TENANT_FAMILIES_MAX};
 
 /// Rows of these, whose keys go on with the tenant, stand with it.
 const OWNED: [Family; 4] = [Family::Entry, Family::Own, Family::Manifest, Family::Refs];

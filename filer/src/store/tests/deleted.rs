@@ -1,9 +1,9 @@
 //! What becomes of a deleted tenant's files, where each has its own.
 
 use hay_common::ids::{EntryId, TenantId};
+use hay_namespace::command::{Administer, Change};
 
 use super::*;
-use crate::namespace::command::{Administer, Change};
 
 #[test]
 fn the_files_of_a_deleted_tenant_go_with_its_last_row() {

@@ -2,15 +2,13 @@
 
 use hay_common::ids::EntryId;
 use hay_common::random::SeededRandom;
+use hay_namespace::model::market::{Market, code, of, token};
+use hay_namespace::model::staff::{add, card, create, delete_principal, give, group, remove, set_role, user};
+use hay_namespace::permissions::{Grantee, Permit, PermitChange, visit};
+use hay_namespace::rows::At;
 use hay_permissions::Relation;
 
 use super::*;
-use crate::namespace::model::market::{Market, code, of, token};
-use crate::namespace::model::staff::{
-    add, card, create, delete_principal, give, group, remove, set_role, user,
-};
-use crate::namespace::permissions::{Grantee, Permit, PermitChange, visit};
-use crate::namespace::rows::At;
 
 const PATHS: [&str; 9] = ["", "a", "d/", "d/one", "d/sub/", "d/sub/two", "e/sub/two", "e/", "nowhere/x"];
 

@@ -7,11 +7,12 @@ use hay_client::Places;
 use hay_common::codec::{Frames, table_bytes};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{DOWNLOAD_PIECE_BYTES, RPC_BULK_PART_BYTES};
+use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, LocatedChunk};
 
 use super::{Reader, read_part};
 use crate::encryption::sealed::{Cover, cut, data_bytes};
+use crate::limits::DOWNLOAD_PIECE_BYTES;
 
 /// Of encrypted data so many are read at once at most: as they are stored, and opened, they have room in one part.
 const OPENED_BYTES_MAX: u32 = (RPC_BULK_PART_BYTES - 2 * DOWNLOAD_PIECE_BYTES) as u32 / 2;

@@ -1,4 +1,4 @@
-//! What is set aside is encrypted with a key that ends with the process: nobody finds on the disk what people were sending (decision 0069). Its tags stay in
+//! What is set aside is encrypted with a key that ends with the process: nobody finds on the disk what people were sending (docs/design/encryption.md). Its tags stay in
 //! memory, and tell of damage, too.
 
 use std::io;

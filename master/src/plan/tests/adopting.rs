@@ -1,8 +1,7 @@
 //! Masters that know less than the volume servers.
 
-use hay_common::limits::VOLUME_IDS_PASSED_OVER;
-
 use super::*;
+use crate::limits::VOLUME_IDS_PASSED_OVER;
 use crate::state::{Class, NewVolume, Refusal};
 
 /// A copy that holds something, of a volume of which these masters know nothing.

@@ -1,8 +1,7 @@
 //! Copies that are damaged, and copies that do not hold the same needles.
 
-use hay_common::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
-
 use super::*;
+use crate::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
 use crate::plan::{differing, even_out, repair};
 
 /// A sealed volume whose two copies hold the same, and the numbers of their servers.

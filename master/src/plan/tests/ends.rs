@@ -1,9 +1,10 @@
 //! Volumes that nobody needs any more, and what it costs to know of the others.
 
-use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX, VOLUME_CREATE_PATIENCE};
+use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 
 use super::spread::{labelled, unlabelled, world_of};
 use super::*;
+use crate::limits::VOLUME_CREATE_PATIENCE;
 use crate::state::NewVolume;
 
 /// How many volumes there are on all servers.

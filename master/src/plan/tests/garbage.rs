@@ -1,6 +1,7 @@
 //! Room that deleted contents take in volumes that take appends, and how large these become.
 
 use super::*;
+use crate::limits::VOLUMES_PER_DISK_MANY;
 
 const MIB: u64 = 1 << 20;
 
@@ -68,7 +69,7 @@ fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
 fn where_a_server_has_very_many_volumes_further_ones_are_larger() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
-    let many = limits::VOLUMES_PER_DISK_MANY as u32;
+    let many = VOLUMES_PER_DISK_MANY as u32;
     let usual = GIB * 10 / 14;
     for (count, wanted) in [(many, usual), (many * 2, usual * 2), (many * 3, usual * 3)] {
         let server = world.servers.get_mut(&0).unwrap();

@@ -1,8 +1,10 @@
 //! When servers fail each other, are full, or too few: how many volumes are made, and what is said.
 
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NODE_SUSPECTED};
+
 use super::spread::{labelled, unlabelled, world_of};
 use super::*;
-use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, GROWTH_PAUSE_MAX, NODE_SUSPECTED};
+use crate::limits::GROWTH_PAUSE_MAX;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -13,14 +13,13 @@ mod spread;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{Epoch, NodeId};
-use hay_common::limits::{
-    GIB, HEARTBEAT_COMMAND_AGAIN, HEARTBEAT_GONE, HEARTBEAT_TIMEOUT, NODE_FAILED_VOLUMES_MAX,
-};
+use hay_common::limits::{GIB, HEARTBEAT_COMMAND_AGAIN, HEARTBEAT_GONE, HEARTBEAT_TIMEOUT};
 use hay_common::model::volumes_digest;
 use proptest::prelude::*;
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::limits::NODE_FAILED_VOLUMES_MAX;
 use crate::live::{Down, Heard, Report, VolumeReport};
 use crate::state::{Command, Configuration, Node, Outcome};
 

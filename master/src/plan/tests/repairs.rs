@@ -1,8 +1,9 @@
 //! Sealed volumes brought back to their number of copies.
 
-use hay_common::limits::{FILL_FAILURES_MAX, VOLUME_CREATE_PATIENCE};
+use hay_common::limits::FILL_FAILURES_MAX;
 
 use super::*;
+use crate::limits::VOLUME_CREATE_PATIENCE;
 use crate::plan::{Cancelled, Irreparable, Repair, RepairStep, give_up, repair};
 use crate::state::{Part, Volume};
 

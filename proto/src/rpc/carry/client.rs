@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use h2::client::SendRequest;
-use hay_common::limits::{RPC_CARRIED_BYTES_MAX, RPC_CARRIED_WAITING_BYTES_MAX, RPC_CONNECT_TIMEOUT};
+use hay_common::limits::RPC_CARRIED_BYTES_MAX;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::oneshot;
@@ -18,6 +18,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::frames::{put, put_with};
 use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, Carrier};
+use crate::limits::{RPC_CARRIED_WAITING_BYTES_MAX, RPC_CONNECT_TIMEOUT};
 use crate::rpc::request_id;
 use crate::rpc::sign::{CREDENTIAL_KEY, timeout_ms};
 use crate::rpc::unary::{Connected, UnaryChannel, broken};

@@ -1,9 +1,11 @@
 //! Messages on a gRPC stream: a byte that says whether it is compressed, its length in four (big endian), and the message.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use hay_common::limits::{RPC_CARRIED_BYTES_MAX, RPC_ENVELOPE_BYTES};
+use hay_common::limits::RPC_CARRIED_BYTES_MAX;
 use prost::Message;
 use tonic::Status;
+
+use crate::limits::RPC_ENVELOPE_BYTES;
 
 const HEAD_BYTES: usize = 5;
 /// What precedes field 2 where it has a length: `message`, in calls and in answers.

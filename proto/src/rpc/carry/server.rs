@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hay_common::limits::{RPC_CARRIED_BYTES_MAX, RPC_CARRIED_TRIED_MAX, RPC_CARRIED_TURN_MAX};
+use hay_common::limits::RPC_CARRIED_BYTES_MAX;
 use http_body::{Body as _, Frame};
 use prost::Message;
 use tokio::task::{AbortHandle, JoinSet};
@@ -22,6 +22,7 @@ use tonic::{Code, Request, Status};
 
 use super::frames::{Encoded, Frames, put, put_with};
 use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC};
+use crate::limits::{RPC_CARRIED_TRIED_MAX, RPC_CARRIED_TURN_MAX};
 use crate::rpc::credential::Credential;
 use crate::rpc::{Guard, Peer, RequestId, set_timeout, with_request_id};
 use crate::v1::{CarriedAnswer, CarriedCall, CarriedTrailer};

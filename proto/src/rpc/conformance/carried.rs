@@ -8,9 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{FuturesUnordered, StreamExt};
 use hay_common::error::ErrorCode;
-use hay_common::limits::{
-    CLOCK_SKEW_MAX, CREDENTIAL_TTL, RPC_CARRIED_BYTES_MAX, RPC_CARRIED_WAITING_BYTES_MAX,
-};
+use hay_common::limits::RPC_CARRIED_BYTES_MAX;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::net::{TcpListener, TcpStream};
@@ -28,6 +26,7 @@ use super::control::until;
 use super::shared::{CALLS_MAX, Subject, request};
 use super::stage::{AbortOnDrop, Binding, Caller, Cluster, NOW_MS, listen};
 use super::volume::{Core, Stage};
+use crate::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL, RPC_CARRIED_WAITING_BYTES_MAX};
 use crate::rpc::sign::CREDENTIAL_KEY;
 use crate::rpc::transport::{self, Channels};
 use crate::rpc::{

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ClusterId;
-use hay_common::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 use tonic::{Request, Status};
 
 use super::control::{Control, until};
 use super::stage::{Caller, Cluster, NOW_MS};
+use crate::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 use crate::rpc::credential::ClusterKey;
 use crate::rpc::{MESSAGE_BYTES_MAX, RequestContext, RequestId, Role, set_timeout, to_failure};
 

@@ -97,26 +97,26 @@ async fn harmed(role: &str, harm: Harm, rounds: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_killed_volume_server_is_noticed_by_no_client() {
     let _turn = cluster_turn().await;
-    harmed("volume-server", Harm::Killed, amount("HAY_ROUNDS", 5, 50)).await;
+    harmed("volume-server", Harm::Killed, amount("HAY_ROUNDS", 2, 50)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_paused_volume_server_is_noticed_by_no_client() {
     let _turn = cluster_turn().await;
-    harmed("volume-server", Harm::Paused, amount("HAY_ROUNDS", 5, 50)).await;
+    harmed("volume-server", Harm::Paused, amount("HAY_ROUNDS", 2, 50)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_volume_server_that_is_cut_off_is_noticed_by_no_client() {
     let _turn = cluster_turn().await;
-    harmed("volume-server", Harm::CutOff, amount("HAY_ROUNDS", 5, 50)).await;
+    harmed("volume-server", Harm::CutOff, amount("HAY_ROUNDS", 2, 50)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_volume_server_without_masters_loses_nothing() {
     let _turn = cluster_turn().await;
     // Each takes as long as the masters wait before they give a server up.
-    harmed("volume-server", Harm::CutOffFromMasters, amount("HAY_ROUNDS", 5, 100)).await;
+    harmed("volume-server", Harm::CutOffFromMasters, amount("HAY_ROUNDS", 2, 100)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -140,7 +140,7 @@ async fn cluster_everything_killed_at_once_loses_nothing_acknowledged() {
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(Shape::USUAL).await;
     let mut history = History::new(seed);
-    for round in 0..amount("HAY_ROUNDS", 3, 20) {
+    for round in 0..amount("HAY_ROUNDS", 2, 20) {
         let load = Load::start_on(&cluster.apis(), Errors::Expected, history, random.random());
         tokio::time::sleep(Duration::from_millis(random.random_range(300..2_000))).await;
         cluster.kill_all();

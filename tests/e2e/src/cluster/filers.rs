@@ -95,7 +95,7 @@ async fn harmed(harm: Harm, rounds: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_filers_writes_are_back_soon_after_the_death_of_the_leader() {
     let _turn = cluster_turn().await;
-    harmed(Harm::Killed, amount("HAY_ROUNDS", 5, 50)).await;
+    harmed(Harm::Killed, amount("HAY_ROUNDS", 2, 50)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

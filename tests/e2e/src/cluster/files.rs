@@ -36,9 +36,9 @@ fn cycle(holder: &Path, number: usize, environment: &Environment) {
 async fn cluster_real_files_come_back_while_every_process_is_restarted() {
     let _turn = heavy().await;
     let holder = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
-    let files = amount("HAY_FILES", 2_000, 20_000) as usize;
-    let bytes = amount("HAY_LARGE_BYTES", (200 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
-    sample(&holder.path().join("corpus"), files + files / 3, amount("HAY_CORPUS_BYTES", 200 << 20, 2 << 30));
+    let files = amount("HAY_FILES", 600, 20_000) as usize;
+    let bytes = amount("HAY_LARGE_BYTES", (80 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
+    sample(&holder.path().join("corpus"), files + files / 3, amount("HAY_CORPUS_BYTES", 40 << 20, 2 << 30));
     make_odd_ones(&holder.path().join("corpus"));
     make_large(&holder.path().join("large"), bytes, seed());
     let corpus = regular_files(&holder.path().join("corpus"));

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// The binary beside the test executable: `target/release/hay`; or what `HAY_BINARY` names.
+/// The `hay` that was built with the same profile as the tests, or the one that `HAY_BINARY` names.
 pub fn hay_binary() -> PathBuf {
     if let Some(named) = std::env::var_os("HAY_BINARY") {
         return PathBuf::from(named);
     }
     let here = std::env::current_exe().unwrap();
-    let release = here.parent().and_then(|deps| deps.parent()).expect("the tests lie in target/release/deps");
-    let binary = release.join("hay");
+    let profile = here.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");
+    let binary = profile.join("hay");
     assert!(
         binary.is_file(),
-        "{} is missing: build it first with `cargo build --release -p hay-cli`",
+        "{} is missing: run `make check P=e2e`, or `cargo build -p hay-cli` with the profile of the tests",
         binary.display()
     );
     binary

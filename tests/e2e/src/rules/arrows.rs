@@ -7,73 +7,98 @@ use serde_json::Value;
 
 use super::{none, root};
 
-/// What each crate may name, in its code and in its tests. `hay-cli` and the tests of the whole may name all.
-const ARROWS: &[(&str, &[&str])] = &[
-    ("hay-common", &["hay-simulated-disk"]),
-    ("hay-simulated-disk", &["hay-common"]),
-    ("hay-real-postgres", &[]),
-    ("hay-kv", &[]),
-    ("hay-permissions", &[]),
-    ("hay-needle", &["hay-common", "hay-simulated-disk"]),
-    ("hay-proto", &["hay-common"]),
-    ("hay-consensus", &["hay-common", "hay-proto", "hay-simulated-disk"]),
-    ("hay-client", &["hay-common", "hay-proto"]),
-    ("hay-master", &["hay-common", "hay-proto", "hay-consensus", "hay-simulated-disk"]),
-    (
-        "hay-volume-server",
-        &["hay-common", "hay-kv", "hay-needle", "hay-proto", "hay-client", "hay-simulated-disk"],
-    ),
-    (
-        "hay-filer",
-        &[
-            "hay-common",
-            "hay-kv",
-            "hay-permissions",
-            "hay-proto",
-            "hay-client",
-            "hay-consensus",
-            "hay-simulated-disk",
-            "hay-real-postgres",
-        ],
-    ),
-    ("hay-gateway", &["hay-common", "hay-proto", "hay-client"]),
+/// The workspace crates that each crate may depend on, apart from [`TEST_TOOLS`]. The prefix `hay-` is omitted.
+const ARROWS: &[(&str, &str)] = &[
+    ("common", ""),
+    ("blocking", "common"),
+    ("kv", ""),
+    ("permissions", ""),
+    ("needle", "common"),
+    ("namespace", "common permissions"),
+    ("proto", "common"),
+    ("consensus", "common blocking proto"),
+    ("client", "common proto"),
+    ("master", "common proto consensus"),
+    ("volume-server", "common blocking kv needle proto client"),
+    ("filer", "common blocking kv permissions namespace proto client consensus"),
+    ("gateway", "common proto client"),
+    ("http-client", "common"),
+    ("command", "common http-client"),
+    ("server", "common proto client consensus master volume-server filer gateway"),
+    ("simulated-disk", "common"),
+    ("real-postgres", ""),
+    ("features", ""),
 ];
-const MAY_ALL: &[&str] = &["hay-cli", "hay-simulation", "hay-tests"];
+const MAY_ALL: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
+/// Any crate may use these, but only as dev-dependencies.
+const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-features"];
 const SERVICES: &[&str] = &["hay-master", "hay-volume-server", "hay-filer", "hay-gateway"];
 
-/// Each crate of the workspace with those of the workspace that it names, in its code or its tests, and how.
-///
-/// Cargo is asked, and not by the crate for that: it wants another `serde_json`, and everything would be built twice.
-fn dependencies() -> BTreeMap<String, BTreeMap<String, String>> {
+fn cargo(arguments: &[&str]) -> String {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["metadata", "--format-version=1", "--no-deps", "--offline", "--locked"]);
-    let told = command.current_dir(root()).output().expect("cargo metadata");
-    assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
-    let metadata: Value = serde_json::from_slice(&told.stdout).expect("JSON of cargo");
+    let output =
+        command.args(arguments).args(["--offline", "--locked"]).current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Each workspace crate with the name and kind (`normal`, `dev` or `build`) of each direct dependency.
+fn all_dependencies() -> BTreeMap<String, BTreeSet<(String, String)>> {
+    let metadata = cargo(&["metadata", "--format-version=1", "--no-deps"]);
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
     let text = |value: &Value| value.as_str().unwrap_or("normal").to_owned();
     let all = |value: &Value| value.as_array().cloned().expect("a list");
     let named = |package: Value| {
         let theirs = all(&package["dependencies"]).into_iter().map(|d| (text(&d["name"]), text(&d["kind"])));
-        (text(&package["name"]), theirs.filter(|(name, _)| name.starts_with("hay-")).collect())
+        (text(&package["name"]), theirs.collect())
     };
     all(&metadata["packages"]).into_iter().map(named).collect()
+}
+
+/// Dependencies within the workspace, with their kinds. One that is both `dev` and `normal` counts as `normal`.
+fn dependencies() -> BTreeMap<String, BTreeMap<String, String>> {
+    let own = |all: BTreeSet<(String, String)>| all.into_iter().filter(|(name, _)| name.starts_with("hay-"));
+    all_dependencies().into_iter().map(|(name, all)| (name, own(all).collect())).collect()
 }
 
 #[test]
 fn rules_arrows_between_crates_hold() {
     let found = dependencies();
-    let known: BTreeSet<&str> = ARROWS.iter().map(|(name, _)| *name).chain(MAY_ALL.iter().copied()).collect();
-    let there: BTreeSet<&str> = found.keys().map(String::as_str).collect();
-    assert_eq!(there, known, "every crate has its line in the table");
+    let known = ARROWS.iter().map(|(name, _)| format!("hay-{name}"));
+    let known: BTreeSet<String> = known.chain(MAY_ALL.iter().map(ToString::to_string)).collect();
+    assert_eq!(
+        found.keys().cloned().collect::<BTreeSet<_>>(),
+        known,
+        "every crate has its line in the table"
+    );
     let mut wrong = Vec::new();
     for (name, allowed) in ARROWS {
-        for (other, kind) in &found[*name] {
-            if !allowed.contains(&other.as_str()) {
-                wrong.push(format!("{name} → {other} ({kind})"));
+        for (other, kind) in &found[&format!("hay-{name}")] {
+            let is_allowed = allowed.split(' ').any(|allowed| *other == format!("hay-{allowed}"));
+            if !is_allowed && !TEST_TOOLS.contains(&other.as_str()) {
+                wrong.push(format!("hay-{name} → {other} ({kind})"));
             }
         }
     }
     none(wrong, "dependencies against the arrows");
+}
+
+#[test]
+fn rules_the_namespace_builds_and_tests_without_io_libraries() {
+    let tree = cargo(&["tree", "-p", "hay-namespace", "--prefix=none", "--edges=normal,build,dev"]);
+    let names: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert!(names.contains("hay-common"), "{tree}");
+    let found = ["tokio", "tonic", "rocksdb"].into_iter().filter(|name| names.contains(name));
+    none(found.map(str::to_owned).collect(), "dependencies of hay-namespace");
+}
+
+#[test]
+fn rules_the_features_crate_lists_every_third_party_dependency() {
+    let all = all_dependencies();
+    let listed: BTreeSet<&String> = all["hay-features"].iter().map(|(name, _)| name).collect();
+    let used: BTreeSet<&String> = all.values().flatten().map(|(name, _)| name).collect();
+    let missing = used.difference(&listed).filter(|name| !name.starts_with("hay-"));
+    none(missing.map(ToString::to_string).collect(), "crates to add to tests/features/Cargo.toml");
 }
 
 #[test]
@@ -104,7 +129,7 @@ fn rules_nobody_needs_the_simulation() {
 
 #[test]
 fn rules_what_is_for_tests_is_for_tests_alone() {
-    for crate_name in ["hay-simulated-disk", "hay-real-postgres"] {
+    for &crate_name in TEST_TOOLS {
         let named = dependencies().into_iter().filter_map(|(name, others)| {
             others.get(crate_name).filter(|kind| *kind != "dev").map(|kind| format!("{name} ({kind})"))
         });
@@ -115,6 +140,6 @@ fn rules_what_is_for_tests_is_for_tests_alone() {
 #[test]
 fn rules_the_tests_do_not_link_the_services() {
     // They drive the real binary: linking RocksDB a second time would bring nothing.
-    let linked: Vec<String> = dependencies()["hay-tests"].keys().cloned().collect();
-    assert_eq!(linked, ["hay-client", "hay-common", "hay-proto", "hay-real-postgres"]);
+    let linked: Vec<String> = dependencies()["hay-e2e"].keys().cloned().collect();
+    assert_eq!(linked, ["hay-client", "hay-common", "hay-features", "hay-proto", "hay-real-postgres"]);
 }

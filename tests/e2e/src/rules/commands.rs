@@ -97,7 +97,7 @@ fn has_section(text: &str, section: &str) -> bool {
 #[test]
 fn rules_alerts_name_metrics_and_sections_that_exist() {
     let text = read(Path::new("deploy/alerts.yaml"));
-    let sources: String = super::sources().into_iter().map(|source| source.code()).collect();
+    let sources = super::product_code();
     let mut missing = Vec::new();
     let words =
         text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with("hay_"));
@@ -119,7 +119,7 @@ fn rules_tests_that_are_named_exist() {
     let sources: String = super::sources().into_iter().map(|source| source.text).collect();
     let mut missing = Vec::new();
     let mut named = 0;
-    for word in text.split("-p hay-tests").skip(1).filter_map(|rest| rest.split_whitespace().next()) {
+    for word in text.split("-p hay-e2e").skip(1).filter_map(|rest| rest.split_whitespace().next()) {
         let name = word.trim_matches(['`', '|', ',', '.']);
         if name.is_empty() || name.starts_with('-') {
             continue;

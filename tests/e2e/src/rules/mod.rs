@@ -34,6 +34,9 @@ fn read(relative: &Path) -> String {
     std::fs::read_to_string(root().join(relative)).unwrap_or_else(|e| panic!("{}: {e}", relative.display()))
 }
 
+/// The attributes of a module that only tests use.
+const TEST_ONLY: [&str; 2] = ["#[cfg(test)]", r#"#[cfg(any(test, feature = "testing"))]"#];
+
 /// A Rust file.
 struct Source {
     path: PathBuf,
@@ -51,6 +54,11 @@ impl Source {
     fn is_below(&self, directory: &str) -> bool {
         self.path.starts_with(directory)
     }
+}
+
+/// The code of the product, without tests.
+pub fn product_code() -> String {
+    sources().iter().filter(|source| !source.is_below("tests")).map(Source::code).collect()
 }
 
 /// Every Rust file of the tree.
@@ -72,7 +80,7 @@ fn test_modules(path: &Path, text: &str) -> Vec<PathBuf> {
         path.with_extension("")
     };
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
-    let declared = lines.windows(2).filter(|pair| pair[0] == "#[cfg(test)]").filter_map(|pair| {
+    let declared = lines.windows(2).filter(|pair| TEST_ONLY.contains(&pair[0])).filter_map(|pair| {
         let (_, name) = pair[1].split_once("mod ")?;
         Some(base.join(name.strip_suffix(';')?))
     });

@@ -12,9 +12,7 @@ fn rules_no_file_has_more_than_600_lines_without_its_tests() {
         // Tests may be long, but not without an end.
         let lines =
             if source.tests_only { source.text.lines().count() / 2 } else { source.code().lines().count() };
-        // A list is read by looking something up in it.
-        let is_list = source.path == Path::new("crates/common/src/limits.rs");
-        (lines > LINES_MAX && !is_list).then(|| format!("{}: {lines}", source.path.display()))
+        (lines > LINES_MAX).then(|| format!("{}: {lines}", source.path.display()))
     });
     none(long.collect(), "files that are too long");
 }
@@ -52,7 +50,7 @@ fn rules_an_exception_from_a_lint_has_a_reason() {
 fn rules_unsafe_stands_nowhere_without_leave() {
     // A file that needs it says so with `#[expect(unsafe_code, reason = …)]`, and is named here.
     const ALLOWED: &[&str] = &[
-        "cli/src/allocator.rs",
+        "crates/server/src/allocator.rs",
         "crates/common/src/checksum/folded.rs",
         "crates/kv/src/leveldb/ffi.rs",
         "tests/simulation/src/entropy.rs",
@@ -77,7 +75,7 @@ fn rules_unsafe_stands_nowhere_without_leave() {
 
 #[test]
 fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
-    // What runs in the simulation must have no thread of its own there: `common::work` decides it.
+    // What runs in the simulation must have no thread of its own there: `hay-blocking` decides it.
     const SIMULATED: &[&str] = &["crates/consensus", "master", "volume-server", "crates/client"];
     // The appender asks the disk itself. Snapshots are files of the machine's own and are not simulated.
     const ALLOWED: &[&str] = &[
@@ -102,13 +100,21 @@ fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
             }
         }
     }
-    none(found, "threads that a simulation can't do without; see hay_common::work");
+    none(found, "threads that a simulation can't do without; see hay_blocking");
 }
 
 #[test]
 fn rules_wire_types_stop_at_grpc_modules() {
-    const SERVICES: &[&str] =
-        &["master", "volume-server", "filer", "gateway", "crates/consensus", "crates/needle", "crates/common"];
+    const SERVICES: &[&str] = &[
+        "master",
+        "volume-server",
+        "filer",
+        "gateway",
+        "crates/consensus",
+        "crates/needle",
+        "crates/common",
+        "crates/namespace",
+    ];
     let mut found = Vec::new();
     for source in sources() {
         let path = &source.path;
@@ -128,9 +134,10 @@ fn rules_wire_types_stop_at_grpc_modules() {
 }
 
 #[test]
-fn rules_limits_stand_in_one_file_with_their_units() {
-    let path = Path::new("crates/common/src/limits.rs");
-    let text = read(path);
+fn rules_each_crate_documents_its_limits_in_one_file() {
+    let is_limits = |path: &Path| path.ends_with("src/limits.rs");
+    let text: String = files().iter().filter(|path| is_limits(path)).map(|path| read(path)).collect();
+    assert!(text.contains("CHUNK_BYTES_MAX"), "no limits were found");
     let mut before = "";
     let mut bare = Vec::new();
     for line in text.lines() {
@@ -144,7 +151,7 @@ fn rules_limits_stand_in_one_file_with_their_units() {
     let mut elsewhere = Vec::new();
     for source in sources() {
         let path = &source.path;
-        if path == Path::new("crates/common/src/limits.rs") || source.is_below("tests/e2e") {
+        if is_limits(path) || source.is_below("tests/e2e") {
             continue;
         }
         for line in source.code().lines() {
@@ -157,7 +164,7 @@ fn rules_limits_stand_in_one_file_with_their_units() {
             }
         }
     }
-    none(elsewhere, "limits outside of common/src/limits.rs");
+    none(elsewhere, "limits outside of their crate's limits.rs");
 }
 
 #[test]

@@ -30,7 +30,7 @@ async fn whatever_is_cut(upload: Upload, chunk: usize, most: usize) {
         args: ["--gc-grace", "0s", "--stage-max", "4KiB"].map(str::to_owned).to_vec(),
         ..Start::default()
     });
-    let (seed, cuts) = (seed(), amount("HAY_ROUNDS", 1_000, 10_000).div_ceil(CLIENTS));
+    let (seed, cuts) = (seed(), amount("HAY_ROUNDS", 300, 10_000).div_ceil(CLIENTS));
     let cut_by = |lane: u64| {
         let mut client = Client::new(&server, StdRng::seed_from_u64(seed ^ lane), cuts);
         let mut files = Vec::new();

@@ -168,7 +168,7 @@ async fn uploads_by_tus_of_very_many_small_parts_can_be_read() {
 #[tokio::test]
 async fn uploads_by_a_public_client_of_tus_come_whole() {
     let server = shared_server();
-    let python = crate::harness::root().join(".cache/tus/bin/python");
+    let python = crate::harness::root().join(".cache/python/bin/python");
     assert!(python.exists(), "`scripts/setup.sh tests` installs what is missing: {}", python.display());
     let dir = tempfile::tempdir().unwrap();
     let (file, pattern) = (dir.path().join("file"), Pattern::new(seed(), 10 * MIB as u64 + 1));

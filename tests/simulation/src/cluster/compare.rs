@@ -78,7 +78,7 @@ pub fn nothing_was_lost(world: &World, before: &Held) {
 }
 
 /// What the sound copies of a volume hold: those that lack nothing, as far as their servers know, and can be written to. Any other
-/// is completed or written anew while a further copy is made, and is not copied from then (decision 0015). What it alone has was
+/// is completed or written anew while a further copy is made, and is not copied from then (docs/design/replication.md). What it alone has was
 /// never acknowledged: that is on every sound copy.
 pub fn held_by_sound_copies(world: &World, info: &VolumeInfo) -> Held {
     let is_sound = |member: &&VolumeMember| {

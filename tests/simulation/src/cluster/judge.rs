@@ -196,7 +196,7 @@ pub fn whole<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
 }
 
 /// Who must give what was acknowledged: the whole members, or where the disk of the last one was lost the one that was being
-/// completed from it (decision 0015).
+/// completed from it (docs/design/replication.md).
 fn readable<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     let whole = whole(world, info);
     if !whole.is_empty() {

@@ -249,7 +249,7 @@ async fn a_stream_stores_only_what_came_whole() {
     served.stream(vec![Part::Head(served.head(2, 0)), end(0, b"")]).await.unwrap();
     assert_eq!(served.read(read_item(LARGE, 2, 0, 0)).await.unwrap().concat(), b"");
     // All budget is given back.
-    assert_eq!(served.core.append_budget.available_permits(), hay_common::limits::APPEND_STREAMS_BYTES_MAX);
+    assert_eq!(served.core.append_budget.available_permits(), crate::limits::APPEND_STREAMS_BYTES_MAX);
 }
 
 #[tokio::test]
@@ -265,8 +265,8 @@ async fn streams_read_ranges_whether_the_budget_is_there_or_not() {
     let mib = 1u32 << 20;
     for is_short in [false, true] {
         let budget = served.core.read_budget.clone();
-        let taken = is_short
-            .then(|| budget.try_acquire_many(hay_common::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
+        let taken =
+            is_short.then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
         for (offset, length) in [
             (0, 0),
             (0, len),
@@ -296,8 +296,8 @@ async fn streams_read_ranges_whether_the_budget_is_there_or_not() {
     std::fs::write(&path, bytes).unwrap();
     for is_short in [false, true] {
         let budget = served.core.read_budget.clone();
-        let _taken = is_short
-            .then(|| budget.try_acquire_many(hay_common::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
+        let _taken =
+            is_short.then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
         assert_eq!(served.read(read_item(LARGE, 5, 0, 10)).await.unwrap().concat(), whole[..10]);
         assert_eq!(served.read(read_item(LARGE, 5, 3 * mib + 100_000, mib)).await, Err(ErrorCode::Corrupt));
         assert_eq!(served.read(read_item(LARGE, 5, 0, 0)).await, Err(ErrorCode::Corrupt));
@@ -337,7 +337,7 @@ async fn a_message_full_of_data_is_read_and_one_byte_more_refused() {
 #[tokio::test]
 async fn batched_reads_wait_for_their_budget_and_give_it_back() {
     let served = served().await;
-    let max = hay_common::limits::READ_BATCHES_BYTES_MAX;
+    let max = crate::limits::READ_BATCHES_BYTES_MAX;
     served.append(&served.lease, vec![item(LARGE, 1, data(1, 1 << 20))]).await.unwrap();
     let budget = &served.core.batch_budget;
     let taken = budget.try_acquire_many(max as u32 - 150_000).unwrap();
@@ -362,7 +362,7 @@ async fn a_stream_pays_for_its_bytes_until_the_last_is_gone() {
     let served = served().await;
     served.append(&served.lease, vec![item(LARGE, 1, data(1, 2 << 20))]).await.unwrap();
     let budget = &served.core.read_budget;
-    let max = hay_common::limits::READ_STREAMS_BYTES_MAX;
+    let max = crate::limits::READ_STREAMS_BYTES_MAX;
     let parts = served.read(read_item(LARGE, 1, 0, 0)).await.unwrap();
     assert!(budget.available_permits() <= max - (2 << 20));
     drop(parts);

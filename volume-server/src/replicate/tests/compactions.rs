@@ -238,7 +238,7 @@ async fn readers_and_writers_go_on_while_a_full_volume_is_compacted() {
     let info = core.store().infos().remove(0);
     assert_eq!((info.id, info.needles, info.garbage_bytes), (VOLUME, needles / 2, 0));
     // However fast the machine is, it can't have been sooner: all was read, at the rate that it has.
-    let throttled = Duration::from_secs_f64(bytes as f64 / hay_common::limits::CHORE_BYTES_PER_S as f64);
+    let throttled = Duration::from_secs_f64(bytes as f64 / crate::limits::CHORE_BYTES_PER_S as f64);
     assert!(took >= throttled, "it did not keep to its rate");
     for ((from, alone), beside) in ["the disk", "the page cache"].into_iter().zip(alone).zip(beside) {
         let alone = alone.told(&format!("from {from}, without compaction"));

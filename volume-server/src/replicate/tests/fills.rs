@@ -1,11 +1,11 @@
 //! Volumes copied to other servers, and completed where they are.
 
 use hay_client::volume::NeedleRange;
-
-use hay_common::limits::{FILL_UNREAD_MAX, LIST_NEEDLES_PAGE_MAX};
+use hay_common::limits::LIST_NEEDLES_PAGE_MAX;
 
 use super::super::Fill;
 use super::*;
+use crate::limits::FILL_UNREAD_MAX;
 use crate::store::{NewNeedle, VolumeInfo};
 
 const SEALED: Epoch = Epoch(2);

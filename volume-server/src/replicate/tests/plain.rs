@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hay_client::volume::{Data, NeedleRange};
-use hay_common::limits::{APPEND_STREAMS_BYTES_MAX, APPEND_STREAMS_VOLUME_BYTES_MAX, REPLICATE_TIMEOUT};
+use hay_common::limits::REPLICATE_TIMEOUT;
 
 use super::*;
+use crate::limits::{APPEND_STREAMS_BYTES_MAX, APPEND_STREAMS_VOLUME_BYTES_MAX};
 
 fn range(needle: u128, len: u32) -> NeedleRange {
     NeedleRange { volume: VOLUME, key: NeedleKey(needle), cookie: COOKIE, offset: 0, length: len }

@@ -18,7 +18,7 @@ mod switch;
 use std::sync::Arc;
 
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::{COMPACT_STEP_BYTES, FILL_ROOM_LEFT_BYTES, VOLUME_ROOM_BYTES};
+use hay_common::limits::VOLUME_ROOM_BYTES;
 use hay_needle::{Replay, SUPERBLOCK_BYTES};
 use parking_lot::MutexGuard;
 
@@ -31,6 +31,7 @@ use super::rebuild::discard;
 use super::recover::{self, Opened};
 use super::rules::{Rule, is_broken};
 use super::{Store, volume::Volume};
+use crate::limits::{COMPACT_STEP_BYTES, FILL_ROOM_LEFT_BYTES};
 use source::{Source, read_window};
 
 /// A compaction under way. A server has one at a time.

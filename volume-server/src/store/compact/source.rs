@@ -6,10 +6,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use hay_common::disk::{DiskFile, read_exact_at};
 use hay_common::ids::{Cookie, NeedleKey};
-use hay_common::limits::COMPACT_DAMAGED_MAX;
 use hay_needle::{Front, Header, Index, NeedleHeader, Replay, SUPERBLOCK_BYTES, Seen, Sums, front_len};
 
 use super::Lacking;
+use crate::limits::COMPACT_DAMAGED_MAX;
 use crate::store::draft::Draft;
 use crate::store::error::{At, CompactError};
 use crate::store::names::Name;

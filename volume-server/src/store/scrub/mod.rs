@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 
 use hay_common::disk::{Disk, atomic_publish};
 use hay_common::ids::VolumeId;
-use hay_common::limits::SCRUB_NOTE_BYTES;
 use hay_needle::{SUPERBLOCK_BYTES, Scrub, ScrubError, Superblock};
 
 use super::Store;
@@ -25,6 +24,7 @@ use super::recover::STATE_BYTES_MAX;
 use super::rules::{Rule, is_broken};
 use super::tombstones::Places;
 use super::volume::Volume;
+use crate::limits::SCRUB_NOTE_BYTES;
 use look::{LOOKS, Look, Reader};
 
 /// More than such a file ever has.

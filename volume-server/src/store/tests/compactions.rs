@@ -3,12 +3,13 @@
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_common::limits::{FILL_ROOM_LEFT_BYTES, GIB, VOLUME_ROOM_BYTES};
+use hay_common::limits::{GIB, VOLUME_ROOM_BYTES};
 use hay_common::model::VolumeState;
 
 use super::disk::{Call, Fault, FaultyDisk};
 use super::faults::wait_for;
 use super::*;
+use crate::limits::FILL_ROOM_LEFT_BYTES;
 use crate::store::check::Directory;
 
 const SEALED: Epoch = Epoch(EPOCH.0 + 1);

@@ -341,7 +341,7 @@ async fn durability_async_syncs_though_appends_never_pause() {
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
     for key in 0..20 {
         put(&store, LARGE, key, 100).await.unwrap();
-        clock.advance(hay_common::limits::ASYNC_SYNC_EVERY * 6 / 10);
+        clock.advance(crate::limits::ASYNC_SYNC_EVERY * 6 / 10);
     }
     // Every second, or third where the appender saw the clock late.
     let syncs = disk.count(Call::Sync, "8.vol");

@@ -2,10 +2,11 @@
 
 use std::io::ErrorKind;
 
-use hay_common::limits::{FILL_ROOM_LEFT_BYTES, GIB};
+use hay_common::limits::GIB;
 
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
+use crate::limits::FILL_ROOM_LEFT_BYTES;
 
 const FILL: Epoch = Epoch(7);
 

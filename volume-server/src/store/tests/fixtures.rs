@@ -89,7 +89,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[tokio::test]
 async fn every_released_format_is_read() {
-    // Whole stores stand there, too: `cli/src/server/fixtures.rs` opens them.
+    // Whole stores stand there, too: `cli/src/tests/fixtures.rs` opens them.
     let is_ours = |name: &PathBuf| name.to_string_lossy().starts_with("volumes-");
     for name in RealDisk.read_dir(&fixture("")).unwrap().into_iter().filter(is_ours) {
         let copies = [(); 2].map(|()| crash_copy(&fixture("").join(&name)));

@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use hay_common::limits::INDEX_CHANGES_MAX;
 use hay_common::process::anonymous_bytes;
 use hay_kv::{Batch, Engine, LevelDb, RocksDb};
 
 use super::checks::{check, repair, wrong};
 use super::*;
+use crate::limits::INDEX_CHANGES_MAX;
 
 const NEEDLES: u128 = 3_000;
 const ON_DISK: [IndexMode; 2] = [IndexMode::LevelDb, IndexMode::RocksDb];

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::ClusterId;
-use hay_common::limits::RAFT_APPENDS_WAITING_MAX;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 
 use super::{CLUSTER, Cluster, eventually};
+use crate::limits::RAFT_APPENDS_WAITING_MAX;
 use crate::transport::{CallKind, Envelope};
 use crate::types::{Entry, LogId};
 use crate::wire::encode_append;

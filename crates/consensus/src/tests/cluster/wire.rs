@@ -113,7 +113,7 @@ async fn a_group_over_grpc_forms_writes_fails_over_and_sends_snapshots() {
         write(&servers, Bytes::from(format!("{n}"))).await;
     }
     // The largest command there may be, in one entry.
-    write(&servers, Bytes::from(vec![7; hay_common::limits::COMMAND_BYTES_MAX])).await;
+    write(&servers, Bytes::from(vec![7; crate::limits::COMMAND_BYTES_MAX])).await;
     let first = leader(&servers).await;
     first.read_barrier().await.unwrap();
     let dead = servers.iter().position(|s| s.group.member() == first.member()).unwrap();

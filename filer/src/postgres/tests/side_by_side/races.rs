@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use hay_common::ids::{ContentHash, CopyId};
+use hay_namespace::collect::{Cursor, condemned};
+use hay_namespace::merge::duplicates;
+use hay_namespace::schema::keys::Family;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::namespace::collect::{Cursor, condemned};
-use crate::namespace::merge::duplicates;
-use crate::schema::keys::Family;
 
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;

@@ -1,6 +1,6 @@
 //! A real process is killed with -9 at every crash point, each time that it comes there, and another one starts on what it has left.
 //!
-//! The register of crash points is the source itself: every line of the store that changes the disk is one (decision 0089). A line at
+//! The register of crash points is the source itself: every line of the store that changes the disk is one (docs/design/volume-store.md). A line at
 //! which no process of [`life`](super::life) was killed fails the test.
 
 use std::collections::BTreeSet;

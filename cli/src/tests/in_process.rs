@@ -1,0 +1,71 @@
+//! A whole server in the test's own process, as `hay server` runs it, but by whatever clock.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_command::{Context as Commands, Output};
+use hay_common::clock::SharedClock;
+use hay_common::disk::RealDisk;
+use hay_common::random::SystemRandom;
+use hay_http_client::Client;
+use hay_http_client::config::{Sources, Token, resolve};
+use hay_proto::rpc::credential::ClusterKey;
+use hay_server::directory::{Credentials, DataDirectory};
+use hay_server::standalone::{Args, Environment, Roles};
+use metrics_exporter_prometheus::PrometheusBuilder;
+use tokio::net::TcpListener;
+
+/// The flags of a command as they are typed.
+pub fn typed<T: clap::Args>(words: &[&str]) -> T {
+    let command = T::augment_args(clap::Command::new("hay").no_binary_name(true));
+    T::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
+}
+
+/// A server that is ready, and holds its directory.
+pub struct InProcess {
+    pub roles: Roles,
+    pub client: Client,
+    clock: SharedClock,
+    _directory: DataDirectory,
+}
+
+impl InProcess {
+    /// On `dir`, with further flags of `hay server`.
+    pub async fn start(dir: &Path, flags: &[&str], clock: SharedClock) -> Self {
+        let (disk, random) = (RealDisk::shared(), SystemRandom::shared().unwrap());
+        let mut directory = DataDirectory::open(disk.as_ref(), dir).unwrap();
+        let key = directory.join("cluster.key");
+        let key = Arc::new(ClusterKey::load_or_create(disk.as_ref(), &key, random.as_ref()).unwrap());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = format!("http://{}", listener.local_addr().unwrap());
+        let credentials =
+            Credentials::of_directory(disk.as_ref(), &directory, &server, false, random.as_ref());
+        let (credentials, is_new) = credentials.unwrap();
+        let metrics = PrometheusBuilder::new().build_recorder().handle();
+        let env =
+            Environment { disk: disk.clone(), clock: clock.clone(), random: random.clone(), key, metrics };
+        let token = (hay_filer::TokenHash(credentials.token_hash()), is_new);
+        // It reads no volumes through by itself, and cares for no room on the disk.
+        let args: Args = typed(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
+        let roles = Roles::start(&args, &directory, env, listener, token).await.unwrap();
+        directory.complete(disk.as_ref()).unwrap();
+        let token = Some(Token::new(&credentials.token));
+        let target = resolve(&Sources { server: Some(server), token, credentials: None }, dir).unwrap();
+        let client = Client::new(target, random).unwrap();
+        while client.ready().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Self { roles, client, clock, _directory: directory }
+    }
+
+    /// What commands need to use it, as the administrator.
+    pub fn commands(&self) -> Commands {
+        Commands { client: self.client.clone(), out: Output::new(true), clock: self.clock.clone() }
+    }
+
+    /// Ends it in order.
+    pub async fn stop(self) {
+        self.roles.shutdown().await;
+    }
+}

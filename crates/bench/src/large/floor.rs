@@ -1,0 +1,228 @@
+//! What the machine does with as many bytes without a store: it hashes them, copies them as a file, takes and gives them by HTTP; and
+//! does all of it in one loop, as a server must that keeps what it is sent.
+//!
+//! What is written stays as long as what a server has stored in the same pairs: where the host gives memory when it is first touched, a file
+//! that takes the pages of one that was just removed is written twice as fast.
+
+use std::convert::Infallible;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_common::clock::Clock;
+use hay_common::disk::{DiskFile, read_exact_at};
+use hay_common::random::SharedRandom;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::net::TcpListener;
+
+use super::pattern::{Pattern, PatternBody};
+use crate::http::serve_with;
+use crate::sync::nameless;
+
+/// Paths of the server: what is sent there is dropped, or kept.
+const SINK: &str = "/sink";
+const KEEP: &str = "/keep";
+/// Bytes of the file that is copied, over and over until there are enough.
+const SOURCE_BYTES: u64 = 64 << 20;
+/// Bytes that are copied at a time.
+const COPIED_BYTES: usize = 1 << 20;
+
+/// Where a body goes that is dropped.
+pub fn sink() -> String {
+    SINK.to_owned()
+}
+
+/// Where a body goes that is hashed, written and synced. Who posts nothing there has all of them forgotten.
+pub fn keep() -> String {
+    KEEP.to_owned()
+}
+
+/// Where so many bytes of a file come from.
+pub fn source(file: u64, bytes: u64) -> String {
+    format!("/{file}/{bytes}")
+}
+
+/// Files without names, gone when they are forgotten.
+struct Room {
+    dir: PathBuf,
+    random: SharedRandom,
+    files: Mutex<Vec<Arc<dyn DiskFile>>>,
+}
+
+impl Room {
+    fn new(dir: PathBuf, random: SharedRandom) -> Self {
+        Self { dir, random, files: Mutex::default() }
+    }
+
+    fn file(&self) -> io::Result<Arc<dyn DiskFile>> {
+        let file = nameless(&self.dir, self.random.as_ref())?;
+        self.files.lock().push(file.clone());
+        Ok(file)
+    }
+
+    fn forget(&self) {
+        self.files.lock().clear();
+    }
+}
+
+/// Serves all three. The loop blocks the thread that it is on, as a loop does.
+pub async fn serve(listener: TcpListener, seed: u64, dir: PathBuf, random: SharedRandom) -> io::Result<()> {
+    let (pattern, room) = (Pattern::new(seed), Arc::new(Room::new(dir, random)));
+    serve_with(listener, move |request| {
+        let (pattern, room) = (pattern.clone(), room.clone());
+        async move { Ok::<_, Infallible>(answer(request, &pattern, &room).await) }
+    })
+    .await
+}
+
+async fn answer(request: Request<Incoming>, pattern: &Pattern, room: &Room) -> Response<PatternBody> {
+    let (file, bytes) = match request.method() {
+        &Method::GET => named(request.uri().path()).unwrap_or_default(),
+        _ => (0, 0),
+    };
+    let mut response = Response::new(pattern.body(file, 0..bytes));
+    let taken = match request.uri().path() {
+        SINK => drop_all(request.into_body()).await,
+        KEEP if request.method() == Method::POST => {
+            room.forget();
+            Ok(())
+        }
+        KEEP => keep_all(request.into_body(), room).await.map(drop),
+        _ => Ok(()),
+    };
+    if taken.is_err() {
+        *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+    }
+    response
+}
+
+/// A file's number and how much of it is asked for.
+fn named(path: &str) -> Option<(u64, u64)> {
+    let (file, bytes) = path.strip_prefix('/')?.split_once('/')?;
+    Some((file.parse().ok()?, bytes.parse().ok()?))
+}
+
+async fn drop_all(mut body: Incoming) -> io::Result<()> {
+    while let Some(frame) = body.frame().await {
+        frame.map_err(io::Error::other)?;
+    }
+    Ok(())
+}
+
+/// Hashes and writes each piece as it comes, and syncs the file at its end.
+async fn keep_all(mut body: Incoming, room: &Room) -> io::Result<[u8; 32]> {
+    let (file, mut hasher, mut end) = (room.file()?, Sha256::new(), 0);
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(io::Error::other)?.into_data() else { continue };
+        hasher.update(&data);
+        file.write_all_at(&[IoSlice::new(&data)], end)?;
+        end += data.len() as u64;
+    }
+    file.sync_data()?;
+    Ok(hasher.finalize().into())
+}
+
+/// SHA-256 on one core, for `time`: how many bytes, and how many a second.
+pub fn hash(run: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
+    let (started, mut bytes) = (clock.monotonic(), 0);
+    loop {
+        std::hint::black_box(Sha256::digest(run));
+        bytes += run.len() as u64;
+        let elapsed = clock.monotonic() - started;
+        if elapsed >= time {
+            return (bytes, bytes as f64 / elapsed.as_secs_f64().max(1e-9));
+        }
+    }
+}
+
+/// A file that is copied, cached by the kernel.
+pub struct Copies {
+    room: Room,
+    source: Arc<dyn DiskFile>,
+    source_bytes: u64,
+}
+
+impl Copies {
+    /// Writes the file. Blocks.
+    pub fn prepare(dir: &Path, run: &Bytes, random: &SharedRandom) -> io::Result<Self> {
+        let room = Room::new(dir.to_owned(), random.clone());
+        let (source, mut source_bytes) = (nameless(dir, random.as_ref())?, 0);
+        while source_bytes < SOURCE_BYTES {
+            source.write_all_at(&[IoSlice::new(run)], source_bytes)?;
+            source_bytes += run.len() as u64;
+        }
+        source.sync_data()?;
+        Ok(Self { room, source, source_bytes })
+    }
+
+    /// Copies so many bytes into a new file and syncs it: bytes a second. Blocks.
+    pub fn copy(&self, bytes: u64, clock: &dyn Clock) -> io::Result<f64> {
+        let file = self.room.file()?;
+        let mut piece = vec![0; COPIED_BYTES];
+        let (started, mut done) = (clock.monotonic(), 0);
+        while done < bytes {
+            let len = (bytes - done).min(piece.len() as u64) as usize;
+            let piece = piece.get_mut(..len).unwrap_or_default();
+            read_exact_at(self.source.as_ref(), piece, done % self.source_bytes)?;
+            file.write_all_at(&[IoSlice::new(piece)], done)?;
+            done += len as u64;
+        }
+        file.sync_data()?;
+        Ok(bytes as f64 / (clock.monotonic() - started).as_secs_f64().max(1e-9))
+    }
+
+    /// Removes the copies.
+    pub fn forget(&self) {
+        self.room.forget();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use hay_common::clock::SystemClock;
+    use hay_common::random::SeededRandom;
+
+    use super::*;
+    use crate::large::transfer::{Part, Transfers, Way};
+    use crate::load::{self, Extent};
+
+    #[test]
+    fn what_is_sent_is_taken_and_what_is_asked_for_comes() {
+        let dir = tempfile::tempdir().unwrap();
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let address = listener.local_addr().unwrap();
+        runtime.spawn(serve(listener, 5, dir.path().to_owned(), SeededRandom::shared(6)));
+        let (pattern, authorization) = (Pattern::new(5), http::HeaderValue::from_static("x"));
+        let bytes = 9_000_001;
+        for (way, target) in [(Way::Up, sink()), (Way::Up, keep()), (Way::Down, source(1, bytes))] {
+            let parts = vec![Part::whole(target, 1, bytes)];
+            let load =
+                Transfers { address, authorization: authorization.clone(), pattern: &pattern, way, parts };
+            let time_max = Duration::from_secs(60);
+            let extent = Extent { from: 0, count_max: 1, time_max, concurrency: 1, threads: 1 };
+            let slice = load::run(&load, extent, SystemClock::shared().as_ref(), &AtomicBool::new(false));
+            assert_eq!(slice.unwrap().ops, 1);
+        }
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no file keeps a name");
+    }
+
+    #[test]
+    fn copies_and_hashes_have_a_rate() {
+        let dir = tempfile::tempdir().unwrap();
+        let (pattern, random, clock) = (Pattern::new(1), SeededRandom::shared(2), SystemClock::shared());
+        let copies = Copies::prepare(dir.path(), pattern.run(), &random).unwrap();
+        assert!(copies.copy(SOURCE_BYTES + 5, clock.as_ref()).unwrap() > 0.0);
+        let (bytes, rate) = hash(pattern.run(), Duration::ZERO, clock.as_ref());
+        assert!(bytes == pattern.run().len() as u64 && rate > 0.0);
+    }
+}

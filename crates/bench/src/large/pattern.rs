@@ -1,0 +1,194 @@
+//! What large files consist of: one run of random bytes as long as a chunk, over and over, with a stamp of its own in front of
+//! each stretch. No chunk is like another, whoever cuts them, and none can be compressed. To send and to compare them costs
+//! next to nothing: where client and server share their cores, the one's time is the other's.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_common::random::SeededRandom;
+use hyper::body::{Body, Frame, SizeHint};
+
+use crate::content::{WrongBytes, mix};
+
+/// No chunk is so short that it has no stamp.
+const STRETCH_BYTES: usize = 64 << 10;
+const STAMP_BYTES: usize = 16;
+
+/// The bytes of all files of a run. Cheap to clone.
+#[derive(Clone)]
+pub struct Pattern {
+    seed: u64,
+    run: Bytes,
+}
+
+impl Pattern {
+    /// Whoever has the same seed has the same bytes.
+    pub fn new(seed: u64) -> Self {
+        let mut run = vec![0; CHUNK_BYTES_MAX];
+        SeededRandom::shared(seed).fill(&mut run);
+        Self { seed, run: run.into() }
+    }
+
+    /// The run without stamps.
+    pub fn run(&self) -> &Bytes {
+        &self.run
+    }
+
+    fn stamp(&self, file: u64, stretch: u64) -> [u8; STAMP_BYTES] {
+        let name = mix(mix(self.seed ^ mix(file)) ^ stretch);
+        (u128::from(name) << 64 | u128::from(mix(name))).to_le_bytes()
+    }
+
+    /// The first bytes of a range of a file, as many as lie in one piece here.
+    fn piece(&self, file: u64, range: &Range<u64>) -> Bytes {
+        let wanted = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
+        let within = (range.start % STRETCH_BYTES as u64) as usize;
+        if within < STAMP_BYTES {
+            let stamp = self.stamp(file, range.start / STRETCH_BYTES as u64);
+            let end = STAMP_BYTES.min(within.saturating_add(wanted));
+            return Bytes::copy_from_slice(stamp.get(within..end).unwrap_or_default());
+        }
+        // A run has whole stretches, so that none goes beyond its end.
+        let start = (range.start % self.run.len() as u64) as usize;
+        self.run.slice(start..start + wanted.min(STRETCH_BYTES - within))
+    }
+
+    /// A range of a file as a body.
+    pub fn body(&self, file: u64, range: Range<u64>) -> PatternBody {
+        PatternBody { pattern: self.clone(), file, range }
+    }
+
+    /// What takes a range of a file piece by piece, and says whether it is the right one.
+    pub fn check(&self, file: u64, range: Range<u64>) -> Check<'_> {
+        Check { pattern: self, file, range }
+    }
+}
+
+/// A range of a file on its way.
+pub struct PatternBody {
+    pattern: Pattern,
+    file: u64,
+    range: Range<u64>,
+}
+
+impl Body for PatternBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.range.is_empty() {
+            return Poll::Ready(None);
+        }
+        let piece = self.pattern.piece(self.file, &self.range);
+        self.range.start += piece.len() as u64;
+        Poll::Ready(Some(Ok(Frame::data(piece))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.range.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.range.end.saturating_sub(self.range.start))
+    }
+}
+
+/// Compares a range of a file as it arrives.
+pub struct Check<'a> {
+    pattern: &'a Pattern,
+    file: u64,
+    /// What is still to come.
+    range: Range<u64>,
+}
+
+impl Check<'_> {
+    /// The next bytes.
+    ///
+    /// # Errors
+    /// Where they differ, or are too many.
+    pub fn take(&mut self, mut came: &[u8]) -> Result<(), WrongBytes> {
+        while !came.is_empty() {
+            let expected = self.pattern.piece(self.file, &self.range);
+            if expected.is_empty() {
+                return Err(WrongBytes::Length(self.range.start + came.len() as u64));
+            }
+            let (now, later) = came.split_at(came.len().min(expected.len()));
+            if expected.get(..now.len()) != Some(now) {
+                return Err(WrongBytes::Different(self.range.start));
+            }
+            self.range.start += now.len() as u64;
+            came = later;
+        }
+        Ok(())
+    }
+
+    /// The end.
+    ///
+    /// # Errors
+    /// When it came too early.
+    pub fn finish(self) -> Result<(), WrongBytes> {
+        if self.range.is_empty() { Ok(()) } else { Err(WrongBytes::Length(self.range.start)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    async fn bytes(pattern: &Pattern, file: u64, range: Range<u64>) -> Bytes {
+        let body = pattern.body(file, range.clone());
+        assert_eq!(body.size_hint().exact(), Some(range.end - range.start));
+        body.collect().await.unwrap().to_bytes()
+    }
+
+    #[tokio::test]
+    async fn ranges_are_those_of_the_whole() {
+        let pattern = Pattern::new(1);
+        let end = CHUNK_BYTES_MAX as u64 + 100_000;
+        let whole = bytes(&pattern, 7, 0..end).await;
+        for range in [0..1, 5..20, 15..17, 65_530..65_560, CHUNK_BYTES_MAX as u64 - 3..end, 9..9] {
+            let part = bytes(&pattern, 7, range.clone()).await;
+            assert!(part == whole[range.start as usize..range.end as usize], "{range:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn no_two_stretches_are_alike() {
+        let pattern = Pattern::new(2);
+        let mut seen = HashSet::new();
+        for file in 0..3 {
+            let whole = bytes(&pattern, file, 0..2 * CHUNK_BYTES_MAX as u64).await;
+            assert!(whole.chunks(STRETCH_BYTES).all(|stretch| seen.insert(stretch.to_vec())));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_check_takes_the_right_bytes_and_no_others() {
+        let pattern = Pattern::new(3);
+        let range = 40..200_000;
+        let right = bytes(&pattern, 4, range.clone()).await.to_vec();
+        let check = |bytes: &[u8]| {
+            let mut check = pattern.check(4, range.clone());
+            bytes.chunks(9_999).try_for_each(|piece| check.take(piece)).and_then(|()| check.finish())
+        };
+        assert_eq!(check(&right), Ok(()));
+        assert_eq!(check(&right[..right.len() - 1]), Err(WrongBytes::Length(199_999)));
+        assert_eq!(check(&[&right[..], b"x"].concat()), Err(WrongBytes::Length(200_001)));
+        for at in [0, STRETCH_BYTES, right.len() - 1] {
+            let mut wrong = right.clone();
+            wrong[at] ^= 1;
+            assert!(matches!(check(&wrong), Err(WrongBytes::Different(_))), "{at}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Files on their way up and down: which bytes of which go by which request.
+
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use http::header::{AUTHORIZATION, HOST, RANGE};
+use http::{HeaderValue, Method, Request};
+use serde::Serialize;
+
+use super::pattern::{Pattern, PatternBody};
+use crate::connection::Connection;
+use crate::load::{Load, LoadError};
+
+/// `0..bytes` in pieces of `each`, of which the last may be shorter.
+pub fn cut(bytes: u64, each: u64) -> Vec<Range<u64>> {
+    let each = each.max(1);
+    (0..bytes.div_ceil(each)).map(|n| n * each..((n + 1) * each).min(bytes)).collect()
+}
+
+/// What one request carries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Part {
+    /// Its path and query.
+    pub target: String,
+    /// The number of the file.
+    pub file: u64,
+    /// Which of its bytes.
+    pub range: Range<u64>,
+    /// Whether the server has more of it: then so much is asked for.
+    pub is_ranged: bool,
+}
+
+impl Part {
+    /// A file as a whole.
+    pub fn whole(target: String, file: u64, bytes: u64) -> Self {
+        Self { target, file, range: 0..bytes, is_ranged: false }
+    }
+}
+
+/// Which way they go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Way {
+    /// By PUT.
+    Up,
+    /// By GET, each compared.
+    Down,
+}
+
+/// Parts that are transferred once each, by as many connections as there are workers.
+pub struct Transfers<'a> {
+    /// Where the server is.
+    pub address: SocketAddr,
+    /// What lets the client in.
+    pub authorization: HeaderValue,
+    /// What the files consist of.
+    pub pattern: &'a Pattern,
+    /// Up or down.
+    pub way: Way,
+    /// What goes.
+    pub parts: Vec<Part>,
+}
+
+impl Transfers<'_> {
+    /// Bytes of all parts.
+    pub fn bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.range.end - part.range.start).sum()
+    }
+
+    fn request(&self, method: Method, part: &Part) -> Result<Request<PatternBody>, LoadError> {
+        let mut request = Request::builder().method(method).uri(&part.target);
+        request = request.header(HOST, self.address.to_string()).header(AUTHORIZATION, &self.authorization);
+        if part.is_ranged && self.way == Way::Down {
+            let last = part.range.end.saturating_sub(1);
+            request = request.header(RANGE, format!("bytes={}-{last}", part.range.start));
+        }
+        let sent = if self.way == Way::Up { part.range.clone() } else { 0..0 };
+        request.body(self.pattern.body(part.file, sent)).map_err(|error| LoadError::Start(error.to_string()))
+    }
+
+    /// Asks for something that takes no bytes, on a connection of its own.
+    pub async fn post(&self, target: String) -> Result<(), LoadError> {
+        let request = self.request(Method::POST, &Part::whole(target, 0, 0))?;
+        self.open().await?.write(request).await
+    }
+}
+
+impl Load for Transfers<'_> {
+    type Session = Connection<PatternBody>;
+
+    async fn open(&self) -> Result<Self::Session, LoadError> {
+        Connection::open(self.address).await
+    }
+
+    async fn once(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {
+        let part = usize::try_from(number).ok().and_then(|number| self.parts.get(number));
+        let Some(part) = part else { return Ok(()) };
+        match self.way {
+            Way::Up => connection.write(self.request(Method::PUT, part)?).await,
+            Way::Down => {
+                let mut check = self.pattern.check(part.file, part.range.clone());
+                connection.read(self.request(Method::GET, part)?, |piece| check.take(piece)).await?;
+                Ok(check.finish()?)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_have_every_byte_once() {
+        assert_eq!(cut(10, 4), [0..4, 4..8, 8..10]);
+        assert_eq!(cut(8, 4), [0..4, 4..8]);
+        assert_eq!(cut(5, 4), [0..4, 4..5]);
+        assert_eq!(cut(0, 4), []);
+    }
+}

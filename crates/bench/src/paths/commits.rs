@@ -1,0 +1,197 @@
+//! The filer's way to a commit, with its log, against a bare RocksDB that syncs as many bytes for each.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use hay_client::FilerClient;
+use hay_client::filer::{Attributes, Caller, ChunkRef, Condition, Content, NewIds, PutFile};
+use hay_command::{Output, Stop};
+use hay_common::clock::Clock;
+use hay_common::disk::RealDisk;
+use hay_common::ids::{ContentHash, Cookie, CopyId, NodeId, VolumeId};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_common::random::SharedRandom;
+use hay_consensus::GroupCounters;
+use hay_filer::{Filer, FilerConfig, FilerDeps};
+use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::{Guard, Peer, Role, direct_filer};
+use rocksdb::{DB, WriteBatch, WriteOptions};
+
+use super::report::Commits;
+use super::{PathsBench, TOKEN, failed};
+use crate::alternate::{Alternation, ops};
+use crate::load::{self, Extent, Load, LoadError};
+use crate::pairs::Course;
+use crate::procfs::cpu_seconds;
+use crate::stats::{median, per};
+
+/// Clients at once.
+const CONCURRENCIES: [usize; 2] = [16, 64];
+/// Rows of a put of something new.
+const ROWS: usize = 5;
+
+/// Puts of new files with contents of their own.
+struct Puts<'a> {
+    client: &'a FilerClient,
+    random: &'a SharedRandom,
+}
+
+impl Load for Puts<'_> {
+    type Session = ();
+
+    async fn open(&self) -> Result<(), LoadError> {
+        Ok(())
+    }
+
+    async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+        let session = self.client.session().await.map_err(LoadError::local)?;
+        let mut hash = [0; 32];
+        self.random.fill(&mut hash);
+        let copy = Copy {
+            id: CopyId::from_random(self.random.u128()),
+            location: Location::Volume { volume: VolumeId(1), cookie: Cookie(number as u32) },
+            codec: Codec::PLAIN,
+            stored_bytes: 4_096,
+            state: CopyState::Live,
+        };
+        let put = PutFile {
+            path: format!("commits/{:04}/{number:012}", number / 1_000),
+            condition: Condition::default(),
+            attributes: Attributes { content_type: None, user_metadata: Vec::new() },
+            ids: NewIds::draw(self.random.as_ref()),
+            idempotency: None,
+        };
+        let chunk = Chunk { hash: ContentHash(hash), size: 4_096 };
+        let content = Content::Chunk(ChunkRef { chunk, new_copy: Some(copy) });
+        let caller = Caller { token_hash: TOKEN.0, tree: None };
+        self.client.put(caller, &session.ticket(), put, content).await.map(drop).map_err(LoadError::local)
+    }
+}
+
+/// A RocksDB with nothing around it: it gathers what several threads write, and syncs it together.
+struct Bare(DB);
+
+impl Bare {
+    /// Commits a second by `writers`, of `bytes` each.
+    fn run(&self, writers: usize, bytes: usize, time: Duration, clock: &dyn Clock) -> Result<f64, Stop> {
+        let started = clock.monotonic();
+        let write = |writer: usize| -> Result<u64, rocksdb::Error> {
+            let mut synced = WriteOptions::default();
+            synced.set_sync(true);
+            let value = vec![writer as u8; (bytes / ROWS).saturating_sub(24)];
+            let mut done = 0u64;
+            while clock.monotonic().saturating_sub(started) < time {
+                let mut batch = WriteBatch::default();
+                for row in 0..ROWS {
+                    batch.put(format!("{row}{writer:07}{:016x}", started.as_nanos() as u64 + done), &value);
+                }
+                self.0.write_opt(batch, &synced)?;
+                done += 1;
+            }
+            Ok(done)
+        };
+        let done: Result<Vec<u64>, Stop> = std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..writers).map(|writer| scope.spawn(move || write(writer))).collect();
+            let ended = threads.into_iter().map(|thread| match thread.join() {
+                Ok(done) => done.map_err(failed),
+                Err(_) => Err(Stop::local("a thread died")),
+            });
+            ended.collect()
+        });
+        let seconds = clock.monotonic().saturating_sub(started).as_secs_f64();
+        Ok(done?.iter().sum::<u64>() as f64 / seconds.max(1e-9))
+    }
+}
+
+fn since(now: GroupCounters, before: GroupCounters) -> GroupCounters {
+    GroupCounters {
+        proposals: now.proposals - before.proposals,
+        commands: now.commands - before.commands,
+        syncs: now.syncs - before.syncs,
+        log_bytes: now.log_bytes - before.log_bytes,
+    }
+}
+
+impl PathsBench<'_> {
+    /// Commits of a filer that is started for it in `dir`.
+    pub(super) fn commits(&self, dir: &Path, out: Output) -> Result<Vec<Commits>, Stop> {
+        std::fs::create_dir(dir)?;
+        let key = ClusterKey::load_or_create(&RealDisk, &dir.join("cluster.key"), self.random.as_ref());
+        let key = key.map_err(failed)?;
+        let config = FilerConfig {
+            path_index_mode: self.mode,
+            cache_size_mb: self.args.cache_size_mb.get(),
+            ..FilerConfig::new(dir.join("filer"), key.cluster())
+        };
+        let deps =
+            FilerDeps { disk: RealDisk::shared(), clock: self.clock.clone(), random: self.random.clone() };
+        let filer = self.runtime.block_on(Filer::start(config, deps)).map_err(failed)?;
+        let measured =
+            self.runtime.block_on(filer.bootstrap("bench", TOKEN)).map_err(failed).and_then(|_| {
+                let bare = Bare(DB::open_default(dir.join("bare")).map_err(failed)?);
+                let guard = Arc::new(Guard::new(&key, self.clock.clone()));
+                let peer = Peer { role: Role::Gateway, node: NodeId::from_random(self.random.u128()) };
+                let filers = direct_filer(filer.clone(), guard, peer);
+                let client = FilerClient::new(filers, self.clock.clone(), self.random.clone());
+                let mut from = 0;
+                let pairs = CONCURRENCIES
+                    .map(|clients| self.pairs(&filer, &client, &bare, (clients, &mut from), out));
+                pairs.into_iter().collect()
+            });
+        self.runtime.block_on(filer.shutdown()).map_err(failed)?;
+        measured
+    }
+
+    fn pairs(
+        &self,
+        filer: &Filer,
+        client: &FilerClient,
+        bare: &Bare,
+        (concurrency, from): (usize, &mut u64),
+        out: Output,
+    ) -> Result<Commits, Stop> {
+        let counters = || filer.group().map(|group| group.status().counters).unwrap_or_default();
+        let before = counters();
+        let puts = Puts { client, random: self.random };
+        let what = format!("commit, {concurrency} at once");
+        let alternation = Alternation {
+            what: &what,
+            floors: &["rocksdb"],
+            slice: self.args.pairing.slice,
+            shown: ops,
+            out,
+        };
+        let kept = alternation.run(
+            // Slices end by their time.
+            Course::new(self.args.pairing.pairs, 0),
+            |_, time_max| {
+                let extent = Extent { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };
+                let used = || cpu_seconds(std::process::id());
+                let cpu_before = used();
+                let slice = load::run(&puts, extent, self.clock.as_ref(), &AtomicBool::new(false))?;
+                let cpu_s = used().zip(cpu_before).map(|(after, before)| after - before);
+                *from += slice.ops;
+                let ops = slice.ops as f64;
+                Ok((slice, cpu_s.and_then(|cpu_s| per(cpu_s * 1e6, ops))))
+            },
+            |time| {
+                let log = since(counters(), before);
+                let bytes = log.log_bytes / log.commands.max(1);
+                Ok(vec![bare.run(concurrency, bytes as usize, time, self.clock.as_ref())?])
+            },
+        )?;
+        let log = since(counters(), before);
+        let floor = |pair: &crate::report::Pair| pair.floors.first().copied().unwrap_or_default();
+        Ok(Commits {
+            concurrency,
+            per_s: median(kept.pairs.iter().map(|pair| pair.work)),
+            rocksdb_per_s: median(kept.pairs.iter().map(floor)),
+            ratio: median(kept.pairs.iter().filter_map(|pair| per(pair.work, floor(pair)))),
+            commands_per_sync: log.commands_per_sync(),
+            log_bytes: log.log_bytes / log.commands.max(1),
+            cpu_us: median(kept.told.into_iter().flatten()),
+        })
+    }
+}

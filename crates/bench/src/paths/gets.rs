@@ -1,0 +1,90 @@
+//! What a whole GET of a small file reads: its path and its copy in the metadata, and its needle in a volume.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hay_command::Stop;
+use hay_common::disk::RealDisk;
+use hay_common::ids::{ClusterId, Cookie, Epoch, NeedleKey, VolumeId};
+use hay_common::model::{Location, SizeClass};
+use hay_filer::store::{Effort, Reader};
+use hay_namespace::query::{self, WantedChunks};
+use hay_volume_server::store::{NewNeedle, Store, StoreConfig};
+
+use super::reads::COLD_LOOKUPS;
+use super::report::{Get, Gets};
+use super::{PathsBench, TOKEN, VOLUMES, failed, forget, path_of};
+use crate::procfs;
+use crate::store::reads::{CountedDisk, Reads};
+
+/// That of all copies here.
+const VOLUME: VolumeId = VolumeId(1);
+const EPOCH: Epoch = Epoch(1);
+/// Between two needles that are read stands one of this size, as those of other files would: who reads one has not fetched the next.
+const BETWEEN_BYTES: usize = 16 << 10;
+
+impl PathsBench<'_> {
+    /// Of files here and there among `count`. Only theirs of all needles are stored. `reader` is the last that has the engine open.
+    pub(super) fn gets(&self, reader: Reader, count: u64) -> Result<Gets, Stop> {
+        let mut seen = BTreeSet::new();
+        let drawn = (0..COLD_LOOKUPS).map(|_| self.random.u64() % count);
+        let files: Vec<u64> = drawn.filter(|file| seen.insert(*file)).collect();
+        let reads = Arc::new(Reads::default());
+        let config = StoreConfig::new(self.ground.part(VOLUMES).join("needles"), ClusterId::from_random(0));
+        let disk = Arc::new(CountedDisk::new(RealDisk::shared(), reads.clone()));
+        let store = Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(failed)?;
+        store.create(VOLUME, EPOCH, SizeClass::Large).map_err(failed)?;
+        for file in &seen {
+            let (key, cookie, bytes) = self.needle_of(&reader, *file)?;
+            let needles = [(key, bytes), (NeedleKey(!key.0), BETWEEN_BYTES)].map(|(key, bytes)| {
+                NewNeedle::new(EPOCH, key, cookie, 0, vec![Bytes::from(vec![7; bytes])], None)
+            });
+            let needles = needles.into_iter().collect::<Result<_, _>>().map_err(failed)?;
+            let answers = self.runtime.block_on(store.append(VOLUME, needles));
+            answers.into_iter().collect::<Result<(), _>>().map_err(failed)?;
+        }
+        drop(reader);
+        forget(&self.ground.part(VOLUMES))?;
+        let cold = self.get(&files, &store, &reads)?;
+        let warm = self.get(&files, &store, &reads)?;
+        store.close();
+        Ok(Gets { cold, warm })
+    }
+
+    /// With an engine that has nothing in its own cache. First all lookups, so that their calls can be told from those for needles.
+    fn get(&self, files: &[u64], store: &Store, reads: &Reads) -> Result<Get, Stop> {
+        let (_machine, reader) = self.open()?;
+        let each = |before: Option<u64>, after: Option<u64>| {
+            Some(after?.saturating_sub(before?) as f64 / files.len() as f64)
+        };
+        let (bytes, calls, needle_reads) = (procfs::disk_bytes(), procfs::read_calls(), reads.count());
+        let started = self.clock.monotonic();
+        let needles =
+            files.iter().map(|file| self.needle_of(&reader, *file)).collect::<Result<Vec<_>, _>>()?;
+        let metadata_reads = each(calls, procfs::read_calls());
+        for (key, cookie, _) in needles {
+            self.runtime.block_on(store.read(VOLUME, key, cookie)).map_err(failed)?;
+        }
+        Ok(Get {
+            metadata_reads,
+            needle_reads: (reads.count() - needle_reads) as f64 / files.len() as f64,
+            mean_us: (self.clock.monotonic() - started).as_secs_f64() * 1e6 / files.len() as f64,
+            disk_bytes: each(bytes, procfs::disk_bytes()),
+        })
+    }
+
+    /// The name of a file's needle, and its bytes, as the metadata say.
+    fn needle_of(&self, reader: &Reader, file: u64) -> Result<(NeedleKey, Cookie, usize), Stop> {
+        let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
+        let resolve =
+            reader.query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, &path_of(file), wanted));
+        let (_, chunks) = self.runtime.block_on(resolve).map_err(failed)?;
+        match chunks.first().map(|first| (first.chunk, first.copy.location)) {
+            Some((chunk, Location::Volume { cookie, .. })) => {
+                Ok((chunk.hash.needle_key(), cookie, chunk.size as usize))
+            }
+            _ => Err(Stop::local(format!("{} has no needle", path_of(file)))),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Paths by the hundred million: the rows that a put leaves, in the order of their keys.
+//!
+//! One by one they would take hours. What is measured afterwards finds the same rows as behind puts, where merges would have brought them in
+//! the end. Changes of the feed and answers are missing, which a filer forgets after a while, and the sums of what there is: nobody asks for
+//! them here.
+
+use std::ops::Range;
+
+use hay_command::Stop;
+use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, TenantId, VolumeId};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_filer::store::{InOrder, Machine};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::{Content, CopyRow, EntryRow, Mark, OwnRow, Row};
+
+use super::{LARGE_DIRECTORY, SMALL_DIRECTORY, TENANT, failed, path_of};
+
+const SIZE: u32 = 4_096;
+
+type KeyAndValue = (Vec<u8>, Vec<u8>);
+
+/// A file. Numbers that follow each other have hashes and copies that do.
+struct Loaded {
+    tenant: TenantId,
+    number: u64,
+    modified_ms: u64,
+    entry: EntryId,
+    /// What the ids of new directories follow from.
+    directory_seed: u128,
+    chunk: Chunk,
+    copy: Copy,
+}
+
+impl Loaded {
+    /// One of `0..end`.
+    fn new(number: u64, end: u64, modified_ms: u64) -> Self {
+        let first = number * (u64::MAX / end.max(1));
+        let drawn = |nth: u64| scattered(number.wrapping_mul(8).wrapping_add(nth));
+        let id = |high: u64, low: u64| u128::from(high) << 64 | u128::from(drawn(low));
+        let mut hash = [0; 32];
+        for (bytes, word) in hash.chunks_mut(8).zip([first, drawn(0), drawn(1), drawn(2)]) {
+            bytes.copy_from_slice(&word.to_be_bytes());
+        }
+        let copy = Copy {
+            id: CopyId::from_random(id(first, 3)),
+            location: Location::Volume { volume: VolumeId(1), cookie: Cookie(drawn(4) as u32) },
+            codec: Codec::PLAIN,
+            stored_bytes: SIZE,
+            state: CopyState::Live,
+        };
+        Self {
+            tenant: TenantId::from_random(TENANT),
+            number,
+            modified_ms,
+            entry: EntryId::from_random(id(drawn(5), 6)),
+            directory_seed: id(drawn(7), 7),
+            chunk: Chunk { hash: ContentHash(hash), size: SIZE },
+            copy,
+        }
+    }
+
+    /// The directories in which it is the first file, from the outermost inwards.
+    fn directories(&self) -> Vec<KeyAndValue> {
+        let count = match self.number {
+            0 => 1,
+            LARGE_DIRECTORY => 2,
+            number if number > LARGE_DIRECTORY && number.is_multiple_of(SMALL_DIRECTORY) => 1,
+            _ => return Vec::new(),
+        };
+        let path = path_of(self.number);
+        let slashes = path.rmatch_indices('/').take(count).enumerate();
+        let mut rows: Vec<_> = slashes
+            .map(|(nth, (slash, _))| {
+                let id = EntryId::from_random(self.directory_seed.wrapping_add(nth as u128));
+                let directory = path.get(..=slash).unwrap_or_default();
+                let row = EntryRow::directory(id, self.modified_ms);
+                (keys::entry(self.tenant, directory.as_bytes()), row.encode())
+            })
+            .collect();
+        rows.reverse();
+        rows
+    }
+
+    fn entry(&self) -> KeyAndValue {
+        let row = EntryRow {
+            content: Content::Chunk(self.chunk),
+            ..EntryRow::directory(self.entry, self.modified_ms)
+        };
+        (keys::entry(self.tenant, path_of(self.number).as_bytes()), row.encode())
+    }
+
+    fn own(&self) -> KeyAndValue {
+        let row = OwnRow::new(SIZE, self.copy.id, 0);
+        (keys::own(self.tenant, &self.chunk.hash), row.encode())
+    }
+
+    fn copy(&self) -> KeyAndValue {
+        (keys::copy(&self.chunk.hash, self.copy.id), CopyRow { copy: self.copy, key: None }.encode())
+    }
+
+    fn holder(&self) -> KeyAndValue {
+        (keys::holder(self.copy.id, self.tenant), Mark.encode())
+    }
+}
+
+/// All rows of some files, those of each family by themselves.
+fn rows(numbers: &Range<u64>, modified_ms: u64) -> Vec<InOrder> {
+    let end = numbers.end;
+    let files = || numbers.clone().map(move |number| Loaded::new(number, end, modified_ms));
+    vec![
+        Box::new(files().flat_map(|file| file.directories().into_iter().chain([file.entry()]))),
+        Box::new(files().map(|file| file.own())),
+        Box::new(files().map(|file| file.copy())),
+        Box::new(files().map(|file| file.holder())),
+    ]
+}
+
+/// Has the files of these numbers be there.
+pub(super) fn load(machine: &Machine, numbers: &Range<u64>, modified_ms: u64) -> Result<(), Stop> {
+    machine.load(rows(numbers, modified_ms)).map_err(failed)
+}
+
+fn scattered(number: u64) -> u64 {
+    let value = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::disk::RealDisk;
+    use hay_common::random::SeededRandom;
+    use hay_filer::PathIndexMode;
+    use hay_filer::store::{self, Effort, Reader};
+    use hay_namespace::apply::Refusal;
+    use hay_namespace::command::{Action, ChunkRef, ClientCommand, Condition, NewContent, Op, PutFile};
+    use hay_namespace::rows::{Order, Rows, Walk};
+    use hay_namespace::schema::keys::Family;
+
+    use super::super::{TOKEN, apply, begin, open_session};
+    use super::*;
+
+    const WALL_MS: u64 = 1_790_000_000_000;
+
+    fn stored(reader: &Reader) -> Vec<KeyAndValue> {
+        let all = |rows: &dyn Rows| {
+            let mut found = Vec::new();
+            for family in [Family::Entry, Family::Own, Family::Copy, Family::Holder] {
+                rows.walk(&keys::all(family), Order::Forward, &mut |key, value| {
+                    found.push((key.to_vec(), value.to_vec()));
+                    Ok(Walk::On)
+                })
+                .map_err(Refusal::from)?;
+            }
+            Ok(found)
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.block_on(reader.query(Effort::Large, all)).unwrap()
+    }
+
+    /// Byte for byte, and none more or less, on every engine that can be measured.
+    #[test]
+    fn what_is_loaded_is_what_puts_leave() {
+        let numbers = LARGE_DIRECTORY - 2..LARGE_DIRECTORY + 2 * SMALL_DIRECTORY + 1;
+        let opened = |mode| {
+            let dir = tempfile::tempdir().unwrap();
+            let (mut machine, reader) = store::open(dir.path(), mode, 1 << 20, RealDisk::shared()).unwrap();
+            begin(&mut machine, &SeededRandom::shared(1), WALL_MS).unwrap();
+            (dir, machine, reader)
+        };
+        let (_dir, mut machine, reader) = opened(PathIndexMode::Memory);
+        let session = open_session(&mut machine, &SeededRandom::shared(2), WALL_MS).unwrap();
+        let root = stored(&reader);
+        for number in numbers.clone() {
+            let file = Loaded::new(number, numbers.end, WALL_MS);
+            let put = PutFile {
+                path: path_of(number),
+                condition: Condition::default(),
+                content_type: None,
+                user_metadata: Vec::new(),
+                entry_id: file.entry,
+                directory_seed: file.directory_seed,
+                content: NewContent::Chunk(ChunkRef { chunk: file.chunk, new_copy: Some(file.copy) }),
+                idempotency: None,
+            };
+            let action = Action::PutFile(put);
+            let command = ClientCommand { token: TOKEN, session, sequence: number, action };
+            apply(&mut machine, vec![Op::Client(command)], WALL_MS).unwrap();
+        }
+        let put = stored(&reader);
+        assert_eq!(root.len(), 1);
+        // The first number here is not the first file of its directory.
+        let is_large = |key: &[u8]| key.ends_with(b"large/");
+        assert_eq!(put.iter().filter(|(key, _)| is_large(key)).count(), 1);
+        let put: Vec<_> = put.into_iter().filter(|(key, _)| !is_large(key)).collect();
+        for mode in PathIndexMode::ALL {
+            let (_dir, machine, reader) = opened(mode);
+            load(&machine, &numbers, WALL_MS).unwrap();
+            assert!(stored(&reader) == put, "{mode}");
+        }
+    }
+}

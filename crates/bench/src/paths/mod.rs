@@ -1,0 +1,323 @@
+//! The course of `hay bench paths`: the metadata of a filer, in this process and on files of its own.
+
+mod commits;
+mod gets;
+mod load;
+mod reads;
+pub(super) mod report;
+
+use std::ops::Range;
+use std::path::Path;
+
+use bytes::Bytes;
+use hay_command::{Exit, Output, Stop};
+use hay_common::clock::SharedClock;
+use hay_common::disk::RealDisk;
+use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, PrincipalId, SessionId, TenantId, VolumeId};
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, MIB, RENAME_AT_ONCE_MAX};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_common::random::SharedRandom;
+use hay_common::units::show_bytes;
+use hay_consensus::StateMachine;
+use hay_filer::store::{self, Machine, Reader};
+use hay_filer::{PathIndexMode, TokenHash};
+use hay_namespace::command::{
+    Action, Bootstrap, ChunkRef, ClientCommand, Condition, NewContent, Op, Proposal, PutFile, Rename, Reply,
+    decode, encode,
+};
+use tokio::runtime::Runtime;
+
+use super::store::ground::{Ground, VOLUMES};
+use super::store::memory;
+use crate::flags::{PathsBenchArgs, PathsPart};
+use report::{EngineReport, Lookups, PathsReport, Renamed};
+
+/// Files of the one large directory; the others are in directories of [`SMALL_DIRECTORY`].
+const LARGE_DIRECTORY: u64 = 1_000_000;
+const SMALL_DIRECTORY: u64 = 1_000;
+/// Files of the directory that is renamed. They come last, and count for nothing else.
+const RENAMED_DIRECTORY: u64 = 100_000;
+/// Commands that are applied at once, as under load.
+pub(super) const BATCH: u64 = 64;
+/// What a path may take on disk, and one that was put while merges are under way.
+const DISK_BYTES_PER_PATH: u64 = 350;
+const DISK_BYTES_PER_PUT: u64 = 2_000;
+/// So many paths are put one by one, which is timed. Those before them are [loaded](load).
+const PUT_MAX: u64 = 200_000;
+pub(super) const TOKEN: TokenHash = TokenHash([7; 32]);
+/// Whose they are: the bits of the tenant's id.
+const TENANT: u128 = 7;
+
+struct PathsBench<'a> {
+    mode: PathIndexMode,
+    args: &'a PathsBenchArgs,
+    clock: &'a SharedClock,
+    random: &'a SharedRandom,
+    runtime: Runtime,
+    ground: Ground,
+}
+
+/// Measures.
+pub fn run(
+    args: &PathsBenchArgs,
+    out: Output,
+    clock: &SharedClock,
+    random: &SharedRandom,
+) -> Result<Exit, Stop> {
+    let mode = args.mode.laid_out(args.layout).map_err(|error| Stop::usage(error.to_string()))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
+    let ground = Ground::take(&args.dir)?;
+    let count = if args.only == Some(PathsPart::Commits) { 0 } else { args.count.get() };
+    let wanted = count.saturating_mul(DISK_BYTES_PER_PATH);
+    let wanted = wanted.saturating_add((count.min(PUT_MAX) + RENAMED_DIRECTORY) * DISK_BYTES_PER_PUT);
+    let free = ground.space()?.free;
+    let bench = PathsBench { mode, args, clock, random, runtime, ground };
+    let outcome = if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
+        let (dir, free, wanted) = (args.dir.display(), show_bytes(free), show_bytes(wanted));
+        Err(Stop::local(format!(
+            "{dir} has {free} free, and {wanted} may be needed: take fewer paths (--count)"
+        )))
+    } else {
+        bench.measure(out)
+    };
+    bench.ground.leave(args.keep, out);
+    let report = outcome?;
+    if out.json() {
+        out.value(&report)?;
+    } else {
+        report.print(out)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn path_of(n: u64) -> String {
+    match n {
+        0..LARGE_DIRECTORY => format!("large/{n:012}"),
+        _ => format!("small/{:09}/{n:012}", n / SMALL_DIRECTORY),
+    }
+}
+
+pub(super) fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Stop {
+    Stop::local(format!("{:#}", anyhow::Error::new(error)))
+}
+
+/// Makes the tenant.
+pub(super) fn begin(machine: &mut Machine, random: &SharedRandom, wall_ms: u64) -> Result<(), Stop> {
+    let bootstrap = Op::Bootstrap(Bootstrap {
+        tenant_name: "bench".to_owned(),
+        tenant: TenantId::from_random(TENANT),
+        root: EntryId::from_random(random.u128()),
+        principal: PrincipalId::from_random(random.u128()),
+        token: TOKEN,
+    });
+    apply(machine, vec![bootstrap], wall_ms).map(drop)
+}
+
+pub(super) fn open_session(
+    machine: &mut Machine,
+    random: &SharedRandom,
+    wall_ms: u64,
+) -> Result<SessionId, Stop> {
+    let session = SessionId::from_random(random.u128());
+    apply(machine, vec![Op::OpenSessions { sessions: vec![session] }], wall_ms)?;
+    Ok(session)
+}
+
+pub(super) fn apply(machine: &mut Machine, ops: Vec<Op>, wall_ms: u64) -> Result<Vec<Reply>, Stop> {
+    let commands = ops.into_iter().map(|op| encode(&Proposal { wall_ms, op })).collect();
+    let replies = machine.apply(commands, Bytes::from_static(b"bench")).map_err(failed)?;
+    let told = replies.iter().map(|reply| match decode(reply).map_err(failed)? {
+        Reply::Client(Err(failure)) => Err(Stop::local(failure.to_string())),
+        reply => Ok(reply),
+    });
+    told.collect()
+}
+
+impl PathsBench<'_> {
+    fn measure(&self, out: Output) -> Result<PathsReport, Stop> {
+        let is_wanted = |part| self.args.only.is_none_or(|only| only == part);
+        let engine = is_wanted(PathsPart::Engine).then(|| self.engine(out)).transpose()?;
+        let dir = self.ground.part(VOLUMES).join("commits");
+        let commits = || self.step("commits", out, || self.commits(&dir, out));
+        let commits = is_wanted(PathsPart::Commits).then(commits).transpose()?;
+        Ok(PathsReport {
+            mode: self.mode.as_str(),
+            cache_size_mb: self.args.cache_size_mb,
+            engine,
+            commits: commits.map(|(commits, _)| commits).unwrap_or_default(),
+        })
+    }
+
+    /// Looks up, lists and renames paths of an engine without a log.
+    fn engine(&self, out: Output) -> Result<EngineReport, Stop> {
+        let count = self.args.count.get();
+        let before = memory()?;
+        let (mut machine, reader) = self.open()?;
+        let wall_ms = self.clock.wall_ms();
+        begin(&mut machine, self.random, wall_ms)?;
+        let put = count.min(PUT_MAX);
+        let loaded = 0..count - put;
+        self.step("paths loaded", out, || load::load(&machine, &loaded, wall_ms))?;
+        // Only now: its rows stand behind all that is loaded, and LevelDB would merge each table with theirs.
+        let session = open_session(&mut machine, self.random, wall_ms)?;
+        let (_, put_s) = self
+            .step("the others put", out, || self.fill(&mut machine, session, loaded.end..count, path_of))?;
+        // Of the directory that is renamed.
+        self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY, |n| format!("before/{n:012}"))?;
+        let snapshot = self.ground.part(VOLUMES).join("snapshot");
+        std::fs::create_dir(&snapshot)?;
+        let (_, snapshot_s) = self.step("snapshot", out, || machine.snapshot(&snapshot).map_err(failed))?;
+        std::fs::remove_dir_all(&snapshot)?;
+
+        let (lookups, _) = self.step("lookups", out, || self.warm_lookups(&reader, count))?;
+        let (listing, _) = self.step("listings", out, || self.listing(&reader, count))?;
+        let memory_bytes = memory()?.saturating_sub(before);
+        drop((machine, reader));
+
+        let disk_bytes = bytes_below(&self.ground.part(VOLUMES))?;
+        forget(&self.ground.part(VOLUMES))?;
+        let ((mut machine, reader), open_s) = self.step("start", out, || self.open())?;
+        let (cold, _) = self.step("cold lookups", out, || self.cold_lookups(&reader, count))?;
+        let (renamed, _) =
+            self.step("rename", out, || self.rename(&mut machine, session, count + RENAMED_DIRECTORY))?;
+        drop(machine);
+        let (get, _) = self.step("whole GETs", out, || self.gets(reader, count))?;
+        let (hot, warm) = lookups;
+        Ok(EngineReport {
+            paths: count,
+            inserts_per_s: put as f64 / put_s.max(1e-9),
+            snapshot_s,
+            open_s,
+            memory_bytes,
+            disk_bytes_per_path: disk_bytes as f64 / (count + RENAMED_DIRECTORY) as f64,
+            lookups: Lookups { hot, warm, cold },
+            get,
+            listing,
+            renamed,
+        })
+    }
+
+    /// Does a part of it, says how long that took, and gives the seconds.
+    fn step<T>(
+        &self,
+        what: &str,
+        out: Output,
+        work: impl FnOnce() -> Result<T, Stop>,
+    ) -> Result<(T, f64), Stop> {
+        let started = self.clock.monotonic();
+        let done = work()?;
+        let seconds = (self.clock.monotonic() - started).as_secs_f64();
+        out.note(format_args!("{what}: {seconds:.1} s"));
+        Ok((done, seconds))
+    }
+
+    fn open(&self) -> Result<(Machine, Reader), Stop> {
+        let dir = self.ground.part(VOLUMES).join("filer");
+        let cache_bytes = self.args.cache_size_mb.get() * MIB;
+        store::open(&dir, self.mode, cache_bytes, RealDisk::shared()).map_err(failed)
+    }
+
+    /// Stores files of one chunk each, every one with a content of its own.
+    fn fill(
+        &self,
+        machine: &mut Machine,
+        session: SessionId,
+        numbers: Range<u64>,
+        path_of: fn(u64) -> String,
+    ) -> Result<(), Stop> {
+        let wall_ms = self.clock.wall_ms();
+        for first in numbers.clone().step_by(BATCH as usize) {
+            let puts = (first..numbers.end.min(first + BATCH)).map(|n| {
+                let action = Action::PutFile(self.put(n, path_of(n)));
+                Op::Client(ClientCommand { token: TOKEN, session, sequence: n + 1, action })
+            });
+            apply(machine, puts.collect(), wall_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Gives a directory another name. `last`: the session's last sequence.
+    fn rename(&self, machine: &mut Machine, session: SessionId, last: u64) -> Result<Renamed, Stop> {
+        let wall_ms = self.clock.wall_ms();
+        let action = Action::Rename(Rename {
+            from: "before/".to_owned(),
+            to: "after/".to_owned(),
+            replace: false,
+            condition: Condition::default(),
+            directory_seed: self.random.u128(),
+            at_once: RENAME_AT_ONCE_MAX as u32,
+            idempotency: None,
+        });
+        let rename = Op::Client(ClientCommand { token: TOKEN, session, sequence: last + 1, action });
+        let started = self.clock.monotonic();
+        apply(machine, vec![rename], wall_ms)?;
+        let visible_s = (self.clock.monotonic() - started).as_secs_f64();
+        loop {
+            let carry =
+                vec![Op::Carry { tenant: TenantId::from_random(TENANT), entries: RENAME_AT_ONCE_MAX as u32 }];
+            let carried = apply(machine, carry, wall_ms)?;
+            if !carried.iter().any(|reply| matches!(reply, Reply::Swept { done: 1.., .. })) {
+                break;
+            }
+        }
+        let whole_s = (self.clock.monotonic() - started).as_secs_f64();
+        Ok(Renamed { entries: RENAMED_DIRECTORY, visible_s, whole_s })
+    }
+
+    fn put(&self, n: u64, path: String) -> PutFile {
+        let mut hash = [0; 32];
+        hash.chunks_mut(16).for_each(|half| half.copy_from_slice(&self.random.u128().to_le_bytes()));
+        let new_copy = Copy {
+            id: CopyId::from_random(self.random.u128()),
+            location: Location::Volume { volume: VolumeId(1), cookie: Cookie(n as u32) },
+            codec: Codec::PLAIN,
+            stored_bytes: 4_096,
+            state: CopyState::Live,
+        };
+        PutFile {
+            path,
+            condition: Condition::default(),
+            content_type: None,
+            user_metadata: Vec::new(),
+            entry_id: EntryId::from_random(self.random.u128()),
+            directory_seed: self.random.u128(),
+            content: NewContent::Chunk(ChunkRef {
+                chunk: Chunk { hash: ContentHash(hash), size: 4_096 },
+                new_copy: Some(new_copy),
+            }),
+            idempotency: None,
+        }
+    }
+}
+
+/// Each file of a directory and of those below it.
+fn each_file(dir: &Path, tell: &mut dyn FnMut(&Path) -> std::io::Result<()>) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            each_file(&path, tell)?;
+        } else {
+            tell(&path)?;
+        }
+    }
+    Ok(())
+}
+
+fn bytes_below(dir: &Path) -> std::io::Result<u64> {
+    let mut bytes = 0;
+    each_file(dir, &mut |path| {
+        bytes += std::fs::metadata(path)?.len();
+        Ok(())
+    })?;
+    Ok(bytes)
+}
+
+/// Has the page cache forget all files.
+fn forget(dir: &Path) -> std::io::Result<()> {
+    each_file(dir, &mut |path| {
+        let file = std::fs::File::open(path)?;
+        file.sync_all()?;
+        Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+    })
+}

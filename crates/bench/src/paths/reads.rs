@@ -1,0 +1,107 @@
+//! Lookups and listings, one after the other, each timed.
+
+use std::time::Duration;
+
+use hay_command::Stop;
+use hay_common::error::Failure;
+use hay_common::limits::LIST_PAGE_DEFAULT;
+use hay_common::random::{SeededRandom, SharedRandom};
+use hay_filer::store::{Effort, Reader};
+use hay_namespace::query::{self, ListQuery, WantedChunks};
+
+use super::report::{Latency, Listing};
+use super::{LARGE_DIRECTORY, PathsBench, TOKEN, path_of};
+use crate::load::latencies;
+use crate::procfs;
+
+/// Lookups of each kind: what they read is many times as much as the engine's cache holds.
+const LOOKUPS: u64 = 100_000;
+/// Of those that meet a cold disk each takes its time.
+pub(super) const COLD_LOOKUPS: u64 = 2_000;
+const HOT_PATHS: u64 = 200;
+const FIRST_PAGES: u64 = 100;
+
+/// Paths that are looked up: so many, each so far behind the last.
+#[derive(Debug, Clone, Copy)]
+struct Among {
+    paths: u64,
+    apart: u64,
+}
+
+impl PathsBench<'_> {
+    /// Lookups of few paths again and again, and of any whose rows are in the page cache.
+    pub(super) fn warm_lookups(&self, reader: &Reader, count: u64) -> Result<(Latency, Latency), Stop> {
+        let paths = HOT_PATHS.min(count);
+        let few = Among { paths, apart: count / paths };
+        self.lookups(reader, few, LOOKUPS / 10, self.random)?;
+        let hot = self.lookups(reader, few, LOOKUPS, self.random)?;
+        // The same ones twice: where the files are larger than the memory, others would meet the disk.
+        let (any, seed) = (Among { paths: count, apart: 1 }, self.random.u64());
+        self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
+        let warm = self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
+        Ok((hot, warm))
+    }
+
+    /// Lookups of any paths, after a start and with nothing in the page cache.
+    pub(super) fn cold_lookups(&self, reader: &Reader, count: u64) -> Result<Latency, Stop> {
+        self.lookups(reader, Among { paths: count, apart: 1 }, COLD_LOOKUPS, self.random)
+    }
+
+    /// Looks up files, one after the other, as a GET does it.
+    fn lookups(
+        &self,
+        reader: &Reader,
+        among: Among,
+        count: u64,
+        random: &SharedRandom,
+    ) -> Result<Latency, Stop> {
+        let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
+        self.timed(count, || {
+            let path = path_of(random.u64() % among.paths * among.apart);
+            self.runtime
+                .block_on(
+                    reader.query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, &path, wanted)),
+                )
+                .map(drop)
+        })
+    }
+
+    /// Listings of the large directory: its first page, and all of them.
+    pub(super) fn listing(&self, reader: &Reader, count: u64) -> Result<Listing, Stop> {
+        let entries = count.min(LARGE_DIRECTORY);
+        let first_page = self.timed(FIRST_PAGES, || self.list(reader, String::new()).map(drop))?;
+        let mut after = String::new();
+        let all_pages = self.timed(entries.div_ceil(LIST_PAGE_DEFAULT as u64), || {
+            after = self.list(reader, std::mem::take(&mut after))?;
+            Ok(())
+        })?;
+        Ok(Listing { entries, first_page, all_pages })
+    }
+
+    /// Lists a page, and says after what the next one begins.
+    fn list(&self, reader: &Reader, after: String) -> Result<String, Failure> {
+        let wanted = ListQuery {
+            directory: "large/".to_owned(),
+            limit: LIST_PAGE_DEFAULT,
+            after,
+            ..ListQuery::default()
+        };
+        let page = reader.query(Effort::Large, move |rows| query::list(rows, &TOKEN, &wanted));
+        let (entries, _) = self.runtime.block_on(page)?;
+        let last = entries.last().map(|entry| entry.path.trim_start_matches("large/"));
+        Ok(last.unwrap_or_default().to_owned())
+    }
+
+    fn timed(&self, count: u64, mut work: impl FnMut() -> Result<(), Failure>) -> Result<Latency, Stop> {
+        let mut times = latencies()?;
+        let reads = procfs::read_calls();
+        for _ in 0..count {
+            let started = self.clock.monotonic();
+            work().map_err(|failure| Stop::local(failure.to_string()))?;
+            let took: Duration = self.clock.monotonic() - started;
+            times.saturating_record(took.as_nanos() as u64);
+        }
+        let reads = procfs::read_calls().zip(reads).map(|(after, before)| after.saturating_sub(before));
+        Ok(Latency::of(&times, reads))
+    }
+}

@@ -1,0 +1,104 @@
+//! Another store, measured in turn with this one by the same client.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+
+use hay_command::Stop;
+
+use super::content::Contents;
+use super::http::{Ask, HttpLoad, Reads};
+use super::{procfs, run};
+
+/// A store that takes PUT and answers GET below some URL.
+pub struct Peer {
+    address: SocketAddr,
+    /// Ends in a slash.
+    directory: String,
+    /// With its question mark; or nothing.
+    query: String,
+    process: Option<u32>,
+    /// The number of the next object or read: none comes twice.
+    next: Cell<u64>,
+}
+
+impl Peer {
+    /// The store at `url`, and the process whose CPU it takes.
+    ///
+    /// # Errors
+    /// Where that is no `http://` URL, or its host is unknown.
+    pub fn new(url: &str, process: Option<u32>) -> Result<Self, Stop> {
+        let address = run::address_at(url)?;
+        let url = reqwest::Url::parse(url).map_err(|error| Stop::usage(format!("--peer {url}: {error}")))?;
+        let directory = format!("{}/", url.path().trim_end_matches('/'));
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        Ok(Self { address, directory, query, process, next: Cell::new(0) })
+    }
+
+    /// Storing new objects there.
+    pub fn writes(&self, contents: Contents) -> HttpLoad {
+        self.load(contents, Ask::Write)
+    }
+
+    /// Reading those that were stored until now.
+    pub fn reads(&self, contents: Contents, seed: u64) -> HttpLoad {
+        self.load(contents, Ask::Read(Reads::Stored { stored: self.next.get(), seed }))
+    }
+
+    fn load(&self, contents: Contents, ask: Ask) -> HttpLoad {
+        HttpLoad::below(self.address, None, (self.directory.clone(), self.query.clone()), contents, ask)
+    }
+
+    /// Where the next slice begins.
+    pub fn next(&self) -> u64 {
+        self.next.get()
+    }
+
+    /// So many were done.
+    pub fn done(&self, ops: u64) {
+        self.next.set(self.next.get() + ops);
+    }
+
+    /// CPU seconds that its process has used.
+    pub fn cpu_seconds(&self) -> Option<f64> {
+        self.process.and_then(procfs::cpu_seconds)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::time::Duration;
+
+    use hay_common::clock::SystemClock;
+    use hay_http_client::scripted::{Act, answer, play};
+
+    use super::*;
+    use crate::load::{self, Extent};
+
+    #[test]
+    fn every_object_is_new_and_goes_below_the_url() {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let created = || Act::Answer(answer("201 Created", "", b""));
+        let (client, log) = runtime.block_on(play(vec![created(), created()]));
+        let peer = Peer::new(&format!("{}/bench/?fsync=true", client.server()), None).unwrap();
+        for _ in 0..2 {
+            let time_max = Duration::from_secs(600);
+            let extent = Extent { from: peer.next(), count_max: 1, time_max, concurrency: 1, threads: 1 };
+            let load = peer.writes(Contents::new(3, 10));
+            let slice =
+                load::run(&load, extent, SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
+            peer.done(slice.ops);
+        }
+        let asked = log.lock().clone();
+        let lines: Vec<&str> = asked.iter().filter_map(|asked| asked.head.lines().next()).collect();
+        assert_eq!(lines, ["PUT /bench/0/0?fsync=true HTTP/1.1", "PUT /bench/0/1?fsync=true HTTP/1.1"]);
+        assert!(asked.iter().all(|asked| asked.header("authorization").is_none()), "it gets no token");
+    }
+
+    #[test]
+    fn only_plain_http_can_be_measured() {
+        assert!(Peer::new("https://127.0.0.1:8888/bench", None).is_err());
+        assert!(Peer::new("127.0.0.1:8888", None).is_err());
+    }
+}

@@ -1,0 +1,123 @@
+//! Storing the needles of a run, as fast as the store takes them, while the memory of the process is watched.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream;
+use hay_command::Progress;
+use hay_common::ids::VolumeId;
+use hay_common::limits::{ACTIVE_VOLUMES_PER_CLASS, APPENDS_WAITING_MAX};
+use hay_common::process;
+use hay_volume_server::store::{NewNeedle, Store};
+
+use super::needles::{Needles, volume_id};
+use crate::load::LoadError;
+
+/// Batches of one volume that are under way: while one is written the others wait.
+const UNDER_WAY: usize = 4;
+/// Bytes of a batch: of long needles there are few in one, so that what is under way is little beside the index.
+const BATCH_BYTES: u64 = 256 << 10;
+/// How often the memory is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Of fewer needles the memory says little about one: what is under way, and the threads, take theirs too.
+const PEAK_FROM: u64 = 2_000_000;
+
+/// Stores one submission; all of it or an error.
+pub async fn append(store: &Store, volume: VolumeId, needles: Vec<NewNeedle>) -> Result<(), LoadError> {
+    let stored: Result<(), _> = store.append(volume, needles).await.into_iter().collect();
+    stored.map_err(LoadError::local)
+}
+
+/// Stores all needles. Gives the most memory that one took at any moment beyond the `before` bytes of the process, where there
+/// are enough of them to tell. Blocks.
+pub fn fill(
+    store: &Store,
+    needles: &Needles,
+    before: u64,
+    stop: &AtomicBool,
+) -> Result<Option<f64>, LoadError> {
+    let progress = Progress::new("storing needles");
+    progress.expect(needles.data_bytes());
+    let stored = Stored { needles: AtomicU64::new(0), progress: progress.clone(), stop };
+    let volumes: Vec<u32> = (0..needles.volumes).collect();
+    let mut peak = None;
+    // As a server is written to: so many volumes at a time.
+    let filled: Result<(), LoadError> = volumes.chunks(ACTIVE_VOLUMES_PER_CLASS).try_for_each(|active| {
+        std::thread::scope(|scope| {
+            let (working, over) = mpsc::channel::<()>();
+            let feeders: Vec<_> = active
+                .iter()
+                .map(|volume| {
+                    let (working, stored) = (working.clone(), &stored);
+                    scope.spawn(move || {
+                        // Dropped at its end, however that comes.
+                        let _working = working;
+                        feed(store, needles, *volume, stored)
+                    })
+                })
+                .collect();
+            drop(working);
+            while over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                peak = most(peak, before, stored.needles.load(Ordering::Relaxed));
+                // The store is told by the server's tasks otherwise.
+                store.refresh_space();
+            }
+            let ends = feeders.into_iter().map(|feeder| {
+                feeder.join().unwrap_or_else(|_| Err(LoadError::Start("a thread died".into())))
+            });
+            ends.collect()
+        })
+    });
+    progress.finish();
+    filled.map(|()| peak)
+}
+
+fn most(peak: Option<f64>, before: u64, stored: u64) -> Option<f64> {
+    if stored < PEAK_FROM {
+        return peak;
+    }
+    let grown = process::anonymous_bytes()?.saturating_sub(before);
+    let each = grown as f64 / stored as f64;
+    Some(peak.map_or(each, |peak| peak.max(each)))
+}
+
+/// What all feeders have done.
+struct Stored<'a> {
+    needles: AtomicU64,
+    progress: Progress,
+    stop: &'a AtomicBool,
+}
+
+/// Stores the needles of the `n`th volume.
+fn feed(store: &Store, needles: &Needles, n: u32, stored: &Stored<'_>) -> Result<(), LoadError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.map_err(|error| LoadError::Start(error.to_string()))?;
+    let all = needles.of_volume(n);
+    let length = needles.data_bytes() / needles.count;
+    let batch = (BATCH_BYTES / length.max(1)).clamp(1, (APPENDS_WAITING_MAX / UNDER_WAY) as u64);
+    let batches = (0..(all.end - all.start).div_ceil(batch)).map(|n| {
+        let from = all.start + n * batch;
+        from..all.end.min(from + batch)
+    });
+    let appends = stream::iter(batches).map(|numbers| async move {
+        let made: Result<Vec<_>, _> = numbers.map(|number| needles.needle(number)).collect();
+        let made = made.map_err(LoadError::local)?;
+        let (count, bytes) = (made.len(), made.iter().map(NewNeedle::length).sum::<usize>());
+        append(store, volume_id(n), made).await.map(|()| (count as u64, bytes as u64))
+    });
+    runtime.block_on(async {
+        let mut appends = pin!(appends.buffered(UNDER_WAY));
+        while let Some(done) = appends.next().await {
+            let (count, bytes) = done?;
+            stored.needles.fetch_add(count, Ordering::Relaxed);
+            stored.progress.advance(bytes);
+            if stored.stop.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+        Ok(())
+    })
+}

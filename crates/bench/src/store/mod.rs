@@ -1,0 +1,231 @@
+//! The course of `hay bench store`: the store of a volume server, in this process and on files of its own.
+
+mod fill;
+pub(super) mod ground;
+mod lookups;
+mod needles;
+pub(super) mod reads;
+mod report;
+mod speeds;
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use hay_command::{Exit, Output, Stop};
+use hay_common::clock::SharedClock;
+use hay_common::disk::{RealDisk, SharedDisk};
+use hay_common::ids::ClusterId;
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NEEDLE_BYTES_MAX};
+use hay_common::model::Durability;
+use hay_common::process;
+use hay_common::random::SharedRandom;
+use hay_common::units::show_bytes;
+use hay_server::allocator;
+use hay_volume_server::store::{Store, StoreConfig, StoreError};
+use tokio::runtime::Runtime;
+
+use super::interrupt::Interrupt;
+use super::load::{self, Extent, Load, Slice};
+use super::procfs;
+use super::report::Sums;
+use crate::flags::StoreBenchArgs;
+use ground::{Ground, VOLUMES};
+use needles::{EPOCH, Needles, volume_id};
+use reads::{CountedDisk, Reads};
+use report::{DiskBytes, IndexBytes, Memory, StoreReport};
+
+/// More than any disk holds.
+const NEEDLES_MAX: u64 = 1 << 40;
+/// Needles that are looked up, and bytes that they take of the page cache at most.
+const SAMPLE_NEEDLES: u64 = 100_000;
+const SAMPLE_BYTES: u64 = 512 << 20;
+const PAGE_BYTES: u64 = 4096;
+
+/// One run.
+struct StoreBench<'a> {
+    args: &'a StoreBenchArgs,
+    out: Output,
+    clock: &'a SharedClock,
+    random: &'a SharedRandom,
+    interrupt: Interrupt,
+    ground: Ground,
+    needles: Needles,
+    /// So many threads ask the store, as serve requests in `hay server`.
+    cpus: usize,
+}
+
+/// Measures.
+pub fn run(
+    args: &StoreBenchArgs,
+    out: Output,
+    clock: &SharedClock,
+    random: &SharedRandom,
+) -> Result<Exit, Stop> {
+    let size = u32::try_from(args.size).ok().filter(|size| (1..=NEEDLE_BYTES_MAX as u32).contains(size));
+    let size = size.ok_or_else(|| Stop::usage(format!("a needle has 1 to {NEEDLE_BYTES_MAX} bytes")))?;
+    if args.needles.get() > NEEDLES_MAX {
+        return Err(Stop::usage(format!("--needles can be {NEEDLES_MAX} at most")));
+    }
+    let runtime = runtime()?;
+    let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let bench = StoreBench {
+        args,
+        out,
+        clock,
+        random,
+        interrupt: Interrupt::listen(&runtime),
+        ground: Ground::take(&args.dir)?,
+        needles: Needles::new(random.u64(), args.needles.get(), size),
+        cpus,
+    };
+    let outcome = bench.measure();
+    bench.ground.leave(args.keep, out);
+    let report = outcome?;
+    if out.json() {
+        out.value(&report)?;
+    } else {
+        report.print(out)?;
+    }
+    Ok(Exit::Ok)
+}
+
+impl StoreBench<'_> {
+    fn measure(&self) -> Result<StoreReport, Stop> {
+        self.has_room()?;
+        let needles = &self.needles;
+        let reads = Arc::new(Reads::default());
+        let disk: SharedDisk = Arc::new(CountedDisk::new(RealDisk::shared(), reads.clone()));
+        let sample = needles.sample(self.sample_len());
+        // On a runtime of its own, whose threads end with it: those that waited for a cold disk would count as memory of the needles.
+        let look = |store: &Store| {
+            runtime()?.block_on(lookups::look(store, needles, &sample, &reads)).map_err(Stop::from)
+        };
+        let each = |bytes: u64| bytes as f64 / needles.count as f64;
+        let before = memory()?;
+
+        // Space zeroed ahead would be written twice, and makes no difference to what is measured here.
+        let store = self.open(VOLUMES, disk.clone(), Durability::Async, 0)?;
+        for n in 0..needles.volumes {
+            store.create(volume_id(n), EPOCH, needles.class()).map_err(failed)?;
+        }
+        let started = self.clock.monotonic();
+        let peak = fill::fill(&store, needles, before, self.interrupt.flag())?;
+        let filled_s = (self.clock.monotonic() - started).as_secs_f64();
+        self.interrupt.check()?;
+        let writable = (memory()?.saturating_sub(before), store.figures().writable.index_bytes);
+        let looked = look(&store)?;
+        for n in 0..needles.volumes {
+            store.seal(volume_id(n), EPOCH).map_err(failed)?;
+        }
+        store.close();
+        drop(store);
+        let (data_files, files) = self.ground.volume_bytes()?;
+        let beyond_data = |bytes: u64| each(bytes.saturating_sub(needles.data_bytes()));
+
+        self.interrupt.check()?;
+        self.ground.forget_volumes()?;
+        let started = self.clock.monotonic();
+        let store = self.open(VOLUMES, disk, Durability::Sync, 0)?;
+        let open_s = (self.clock.monotonic() - started).as_secs_f64();
+        // Since before the first one was opened: what that has left behind counts against this one.
+        let sealed = (memory()?.saturating_sub(before), store.figures().sealed.index_bytes);
+        reads.keep();
+        let looked = looked.worse(look(&store)?);
+        store.close();
+        drop(store);
+        // What is timed must not pay for being counted: a get from the page cache would take some 2 % longer.
+        let store = self.open(VOLUMES, RealDisk::shared(), Durability::Sync, 0)?;
+        let get = self.gets(&store, &sample, &reads.take())?;
+        store.close();
+        drop(store);
+
+        Ok(StoreReport {
+            needles: needles.count,
+            volumes: needles.volumes,
+            size_bytes: self.args.size,
+            filled_per_s: needles.count as f64 / filled_s.max(1e-9),
+            memory_bytes_per_needle: Memory { writable: each(writable.0), sealed: each(sealed.0), peak },
+            index_bytes_per_needle: IndexBytes { writable: each(writable.1), sealed: each(sealed.1) },
+            disk_bytes_per_needle: DiskBytes {
+                record: beyond_data(data_files),
+                with_index: beyond_data(files),
+            },
+            reads_per_get: looked.reads_per_get,
+            absent_read_share: looked.absent_read_share,
+            open_s,
+            append: self.appends()?,
+            get,
+            client_threads: self.cpus,
+            cpus: self.cpus,
+        })
+    }
+
+    /// Says what the run takes, and refuses it where there is less.
+    fn has_room(&self) -> Result<(), Stop> {
+        let wanted = self.needles.disk_bytes() + speeds::appends_bytes(&self.args.pairing);
+        let free = self.ground.space()?.free;
+        let dir = self.ground.dir().display();
+        self.out.note(format_args!("up to {} are written to {dir}", show_bytes(wanted)));
+        if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
+            return Err(Stop::local(format!(
+                "{dir} has {} free, and {} of them must stay so: take fewer --needles, or a smaller --size",
+                show_bytes(free),
+                show_bytes(FREE_SPACE_RESERVE_BYTES)
+            )));
+        }
+        Ok(())
+    }
+
+    fn sample_len(&self) -> usize {
+        let most = SAMPLE_BYTES / (u64::from(self.needles.size) + PAGE_BYTES);
+        // At most SAMPLE_NEEDLES.
+        SAMPLE_NEEDLES.min(most.max(1)) as usize
+    }
+
+    /// A store as a volume server opens it, in a part of the directory.
+    fn open(
+        &self,
+        part: &str,
+        disk: SharedDisk,
+        durability: Durability,
+        zero_ahead_bytes: u64,
+    ) -> Result<Store, Stop> {
+        let config = StoreConfig {
+            durability,
+            zero_ahead_bytes,
+            trim: allocator::trim,
+            needle_index: self.args.index.into(),
+            index_cache_bytes: (self.args.index_cache_mb as usize) << 20,
+            ..StoreConfig::new(self.ground.part(part), ClusterId::from_random(0))
+        };
+        Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(failed)
+    }
+
+    /// One slice, with the CPU of this process.
+    fn slice<L: Load>(&self, load: &L, extent: Extent) -> Result<(Slice, Sums), Stop> {
+        let cpu_s = || procfs::cpu_seconds(std::process::id());
+        let before = cpu_s();
+        let slice = load::run(load, extent, self.clock.as_ref(), self.interrupt.flag())?;
+        self.interrupt.check()?;
+        let cpu_s = cpu_s().zip(before).map(|(after, before)| after - before);
+        let sums = Sums { ops: slice.ops, seconds: slice.elapsed.as_secs_f64(), cpu_s, ..Sums::default() };
+        Ok((slice, sums))
+    }
+}
+
+fn runtime() -> Result<Runtime, Stop> {
+    let built = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    built.map_err(|error| Stop::local(format!("threads can't be started: {error}")))
+}
+
+fn failed(error: StoreError) -> Stop {
+    Stop::local(error.in_words())
+}
+
+/// Bytes of memory of this process, without what the allocator only keeps.
+pub(super) fn memory() -> Result<u64, Stop> {
+    allocator::trim();
+    process::anonymous_bytes_counted().ok_or_else(|| {
+        Stop::local("/proc/self/smaps_rollup can't be read: the kernel must tell how much memory is used")
+    })
+}

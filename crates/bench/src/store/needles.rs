@@ -1,0 +1,188 @@
+//! The needles of a run. From the number of one follow its name, its data and its volume, so that none of it is remembered.
+
+use std::collections::HashSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
+use hay_common::limits::{
+    ACTIVE_VOLUMES_PER_CLASS, SMALL_CONTENT_BYTES_MAX, VOLUME_BYTES_MAX, VOLUME_FULL_PERCENT,
+};
+use hay_common::model::SizeClass;
+use hay_needle::{Checkpoint, HEADER_BYTES, record_len};
+use hay_volume_server::store::{AppendError, NewNeedle};
+
+use super::PAGE_BYTES;
+use crate::content::{Contents, Verifier, mix};
+
+/// The epoch of all volumes.
+pub const EPOCH: Epoch = Epoch(1);
+/// Records are padded to a multiple of 8: needles of so many lengths, each one byte shorter than the last, have all paddings.
+const LENGTHS: u32 = 8;
+/// Numbers from here on are of needles that are nowhere.
+const ABSENT_FROM: u64 = 1 << 63;
+
+/// Needles 0 to `count`, which fill one volume after the other.
+pub struct Needles {
+    seed: u64,
+    /// Bytes of the longest.
+    pub size: u32,
+    /// How many.
+    pub count: u64,
+    /// In how many volumes.
+    pub volumes: u32,
+    per_volume: u64,
+    /// Of each length.
+    contents: Vec<Contents>,
+}
+
+impl Needles {
+    /// `size`: bytes of the longest.
+    pub fn new(seed: u64, count: u64, size: u32) -> Self {
+        let volume_bytes = VOLUME_BYTES_MAX / 100 * VOLUME_FULL_PERCENT;
+        // A server has so many volumes at once, however little is in them.
+        let volumes = (count * record_len(size)).div_ceil(volume_bytes).max(ACTIVE_VOLUMES_PER_CLASS as u64);
+        let lengths = (0..LENGTHS).map(|shorter| length(size, shorter));
+        Self {
+            seed,
+            size,
+            count,
+            volumes: u32::try_from(volumes).unwrap_or(u32::MAX),
+            per_volume: count.div_ceil(volumes).max(1),
+            contents: lengths.map(|length| Contents::new(seed, length.into())).collect(),
+        }
+    }
+
+    /// Which volumes take such needles.
+    pub fn class(&self) -> SizeClass {
+        if self.size as usize <= SMALL_CONTENT_BYTES_MAX { SizeClass::Small } else { SizeClass::Large }
+    }
+
+    /// Bytes of all their data.
+    pub fn data_bytes(&self) -> u64 {
+        let lengths = u64::from(LENGTHS);
+        let of_length = |n: u32| self.count / lengths + u64::from(u64::from(n) < self.count % lengths);
+        (0..LENGTHS).map(|n| of_length(n) * u64::from(length(self.size, n))).sum()
+    }
+
+    /// Bytes that they take on disk at most, while a checkpoint replaces the one before.
+    pub fn disk_bytes(&self) -> u64 {
+        let checkpoints = 2 * Checkpoint::len_of(usize::try_from(self.count).unwrap_or(usize::MAX));
+        self.count * (record_len(self.size) + HEADER_BYTES as u64) + checkpoints
+    }
+
+    /// The numbers of those in the `n`th volume.
+    pub fn of_volume(&self, n: u32) -> Range<u64> {
+        let start = u64::from(n) * self.per_volume;
+        start.min(self.count)..(start + self.per_volume).min(self.count)
+    }
+
+    /// Where a needle is.
+    pub fn volume(&self, number: u64) -> VolumeId {
+        volume_id((number / self.per_volume) as u32)
+    }
+
+    /// What it is called.
+    pub fn name(&self, number: u64) -> (NeedleKey, Cookie) {
+        let high = mix(self.seed ^ mix(number));
+        let low = mix(high);
+        (NeedleKey(u128::from(high) << 64 | u128::from(low)), Cookie(mix(low) as u32))
+    }
+
+    /// The name of a needle that is nowhere, and a volume to look for it in.
+    pub fn absent(&self, number: u64) -> (VolumeId, NeedleKey, Cookie) {
+        let (key, cookie) = self.name(ABSENT_FROM + number);
+        (self.volume(number % self.count), key, cookie)
+    }
+
+    fn contents(&self, number: u64) -> Option<&Contents> {
+        self.contents.get((number % u64::from(LENGTHS)) as usize)
+    }
+
+    /// A needle to be stored.
+    pub fn needle(&self, number: u64) -> Result<NewNeedle, AppendError> {
+        let data = self.contents(number).map(|contents| contents.whole(number));
+        self.needle_of(number, data.unwrap_or_default())
+    }
+
+    /// One with data of the caller's.
+    pub fn needle_of(&self, number: u64, data: Bytes) -> Result<NewNeedle, AppendError> {
+        let (key, cookie) = self.name(number);
+        NewNeedle::new(EPOCH, key, cookie, 0, vec![data], None)
+    }
+
+    /// Says whether what is read is this needle's.
+    pub fn verifier(&self, number: u64) -> Option<Verifier> {
+        self.contents(number).map(|contents| contents.verifier(number))
+    }
+
+    /// Needles here and there, `count` at most, in no order that a cache would like. No two are in one page of the disk: who reads one has
+    /// not fetched another.
+    pub fn sample(&self, count: usize) -> Vec<u64> {
+        let apart = (2 * PAGE_BYTES).div_ceil(record_len(self.size));
+        let places = self.count.div_ceil(apart);
+        let mut seen = HashSet::new();
+        let drawn = (0..count as u64).map(|n| mix(self.seed ^ n) % places);
+        drawn.filter(|place| seen.insert(*place)).map(|place| place * apart).collect()
+    }
+}
+
+fn length(size: u32, shorter: u32) -> u32 {
+    size.saturating_sub(shorter).max(1)
+}
+
+/// The id of the `n`th volume.
+pub fn volume_id(n: u32) -> VolumeId {
+    VolumeId(n + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_needle_has_one_volume_and_a_name_of_its_own() {
+        for (count, size, volumes) in [(1, 1, 2), (1_001, 100, 2), (700_000, 1 << 20, 23)] {
+            let needles = Needles::new(4, count, size);
+            assert_eq!(needles.volumes, volumes, "{count} of {size}");
+            let all: Vec<u64> = (0..volumes).flat_map(|n| needles.of_volume(n)).collect();
+            assert!(all.iter().copied().eq(0..count));
+            for n in 0..volumes {
+                assert!(needles.of_volume(n).all(|number| needles.volume(number) == volume_id(n)));
+            }
+            let names: HashSet<_> = (0..count.min(1000)).map(|number| needles.name(number)).collect();
+            assert_eq!(names.len() as u64, count.min(1000));
+            let (_, key, cookie) = needles.absent(0);
+            assert!(!names.contains(&(key, cookie)));
+        }
+    }
+
+    #[test]
+    fn no_two_of_a_sample_are_in_one_page() {
+        for (count, size, most) in [(1, 1, 1), (1_000, 100, 17), (700_000, 1 << 20, 100)] {
+            let mut sample = Needles::new(4, count, size).sample(100);
+            assert!(!sample.is_empty() && sample.len() <= most, "{} of {count}", sample.len());
+            sample.sort_unstable();
+            assert!(sample.last().unwrap() < &count);
+            let between = |two: &[u64]| (two[1] - two[0]) * record_len(size) >= 2 * PAGE_BYTES;
+            assert!(sample.windows(2).all(between));
+        }
+    }
+
+    #[test]
+    fn all_data_are_counted() {
+        for (count, size) in [(1, 5), (15, 3), (1_000, 100)] {
+            let needles = Needles::new(4, count, size);
+            let bytes: usize = (0..count).map(|number| needles.needle(number).unwrap().length()).sum();
+            assert_eq!(needles.data_bytes(), bytes as u64, "{count} of {size}");
+        }
+    }
+
+    #[test]
+    fn records_are_padded_as_on_average() {
+        let needles = Needles::new(4, 8_000, 100);
+        let records: u64 =
+            (0..8_000).map(|number| record_len(needles.needle(number).unwrap().length() as u32)).sum();
+        assert_eq!((records - needles.data_bytes()) as f64 / 8_000.0, 39.5);
+    }
+}

@@ -1,0 +1,252 @@
+//! What is reported of the store, for programs and for people.
+
+use hay_command::Output;
+use hay_common::model::Durability;
+use hay_common::units::{counted, show_bytes};
+use serde::Serialize;
+
+use crate::report::ModeReport;
+
+/// By how much the process has grown for each needle, in bytes.
+#[derive(Debug, Clone, Serialize)]
+pub struct Memory {
+    /// In volumes that take needles.
+    pub writable: f64,
+    /// In sealed ones.
+    pub sealed: f64,
+    /// The most at any moment while they were filled; of few needles it says nothing, and is left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peak: Option<f64>,
+}
+
+/// Bytes of the indexes by layout for each needle: what a server tells as `hay_volume_index_bytes` over `hay_volume_needles`.
+#[derive(Debug, Clone, Serialize)]
+pub struct IndexBytes {
+    /// In volumes that take needles.
+    pub writable: f64,
+    /// In sealed ones.
+    pub sealed: f64,
+}
+
+/// Bytes on disk for each needle beyond its data.
+#[derive(Debug, Clone, Serialize)]
+pub struct DiskBytes {
+    /// Of the data files.
+    pub record: f64,
+    /// Of all files.
+    pub with_index: f64,
+}
+
+/// Where gets find what they read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// In the page cache.
+    Cache,
+    /// Not there.
+    Disk,
+}
+
+impl Source {
+    /// In words.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cache => "page cache",
+            Self::Disk => "disk",
+        }
+    }
+}
+
+/// One measuring of gets.
+#[derive(Debug, Clone, Serialize)]
+pub struct GetReport {
+    /// From where.
+    pub source: Source,
+    /// So many at once.
+    pub concurrency: usize,
+    /// The CPU is that of the whole process.
+    #[serde(flatten)]
+    pub figures: ModeReport,
+}
+
+/// One measuring of appends.
+#[derive(Debug, Clone, Serialize)]
+pub struct AppendReport {
+    /// What an answer means.
+    pub durability: Durability,
+    /// So many at once …
+    pub concurrency: usize,
+    /// … with so many needles each.
+    pub needles_per_append: u64,
+    /// Of appends, not of needles.
+    #[serde(flatten)]
+    pub figures: ModeReport,
+}
+
+/// The whole run.
+#[derive(Debug, Clone, Serialize)]
+pub struct StoreReport {
+    /// How many were stored.
+    pub needles: u64,
+    /// In how many volumes.
+    pub volumes: u32,
+    /// Bytes of the longest.
+    pub size_bytes: u64,
+    /// Needles a second while the volumes were filled.
+    pub filled_per_s: f64,
+    /// Memory.
+    pub memory_bytes_per_needle: Memory,
+    /// What of it the indexes say of themselves.
+    pub index_bytes_per_needle: IndexBytes,
+    /// Disk.
+    pub disk_bytes_per_needle: DiskBytes,
+    /// Reads of the disk for each get.
+    pub reads_per_get: f64,
+    /// Of the lookups of needles that are not there, those that read anything.
+    pub absent_read_share: f64,
+    /// Seconds to open all volumes, with nothing in the page cache.
+    pub open_s: f64,
+    /// Appends.
+    pub append: Vec<AppendReport>,
+    /// Gets.
+    pub get: Vec<GetReport>,
+    /// Threads that ask the store.
+    pub client_threads: usize,
+    /// CPUs of the machine.
+    pub cpus: usize,
+}
+
+/// As it is written on the command line.
+pub fn shown(durability: Durability) -> &'static str {
+    match durability {
+        Durability::Sync => "sync",
+        Durability::Async => "async",
+    }
+}
+
+impl StoreReport {
+    /// For people.
+    pub fn print(&self, out: Output) -> std::io::Result<()> {
+        let (memory, index, disk) =
+            (&self.memory_bytes_per_needle, &self.index_bytes_per_needle, &self.disk_bytes_per_needle);
+        out.line(format_args!(
+            "{} of up to {} in {}, stored at {:.0}/s",
+            counted(self.needles, "needle", "needles"),
+            show_bytes(self.size_bytes),
+            counted(self.volumes.into(), "volume", "volumes"),
+            self.filled_per_s
+        ))?;
+        let peak = memory.peak.map(|peak| format!(" (at most {peak:.1} at any moment)")).unwrap_or_default();
+        out.line(format_args!(
+            "\nmemory    {:.1} B a needle in writable volumes{peak}, {:.1} B in sealed ones",
+            memory.writable, memory.sealed
+        ))?;
+        out.line(format_args!(
+            "          of it indexes by layout: {:.1} B and {:.1} B",
+            index.writable, index.sealed
+        ))?;
+        out.line(format_args!(
+            "disk      {:.1} B a needle beyond its data, {:.1} B with the index",
+            disk.record, disk.with_index
+        ))?;
+        out.line(format_args!(
+            "lookups   {:.4} reads for a get; {:.3} % of those for needles that are not there read anything",
+            self.reads_per_get,
+            self.absent_read_share * 100.0
+        ))?;
+        out.line(format_args!("open      {:.2} s", self.open_s))?;
+        let head = ["", "at once", "needles/s", "p50 µs", "p99 µs", "floor/s", "of it", "steal", "pairs"];
+        out.line(format_args!("\n{}", line(head)))?;
+        for get in &self.get {
+            let what = format!("get from the {}", get.source.name());
+            out.line(row(&what, get.concurrency, 1, &get.figures))?;
+        }
+        for append in &self.append {
+            let what = format!("append, {}", shown(append.durability));
+            out.line(row(&what, append.concurrency, append.needles_per_append, &append.figures))?;
+        }
+        Ok(())
+    }
+}
+
+/// A line of the table.
+fn line(cells: [&str; 9]) -> String {
+    let [what, callers, rate, p50, p99, floor, ratio, steal, pairs] = cells;
+    format!(
+        "{what:<24} {callers:>8} {rate:>10} {p50:>8} {p99:>8} {floor:>10} {ratio:>6} {steal:>6} {pairs:>6}"
+    )
+}
+
+/// `needles`: of one operation.
+fn row(what: &str, concurrency: usize, needles: u64, figures: &ModeReport) -> String {
+    let each = needles as f64;
+    let number = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
+    let percent = |value: Option<f64>| format!("{} %", number(value));
+    let floor = figures.floors.first().and_then(|floor| floor.ops_per_s);
+    line([
+        what,
+        &if needles == 1 { concurrency.to_string() } else { format!("{concurrency} × {needles}") },
+        &number(Some(figures.ops_per_s * each)),
+        &number(Some(figures.p50_us)),
+        &number(Some(figures.p99_us)),
+        &number(floor.map(|rate| rate * each)),
+        &percent(figures.floor_ratio.map(|ratio| ratio * 100.0)),
+        &percent(figures.steal_percent_median),
+        &figures.pairs.to_string(),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alternate::Kept;
+    use crate::load::latencies;
+    use crate::report::{FloorSums, Pair, Sums, mode_report};
+
+    fn figures() -> ModeReport {
+        let pairs = vec![Pair { work: 80.0, floors: vec![100.0], steal_percent: 1.0 }];
+        let kept = Kept { pairs, repeated: 0, latency: latencies().unwrap(), told: Vec::new() };
+        let sums = Sums { ops: 160, seconds: 2.0, ..Sums::default() };
+        mode_report(100, &kept, &sums, &[FloorSums::new("write")])
+    }
+
+    #[test]
+    fn the_json_has_the_agreed_names() {
+        let report = StoreReport {
+            needles: 5,
+            volumes: 2,
+            size_bytes: 100,
+            filled_per_s: 1.0,
+            memory_bytes_per_needle: Memory { writable: 9.5, sealed: 6.8, peak: None },
+            index_bytes_per_needle: IndexBytes { writable: 9.4, sealed: 6.7 },
+            disk_bytes_per_needle: DiskBytes { record: 39.5, with_index: 48.5 },
+            reads_per_get: 1.0,
+            absent_read_share: 0.0007,
+            open_s: 0.5,
+            append: vec![AppendReport {
+                durability: Durability::Sync,
+                concurrency: 16,
+                needles_per_append: 1,
+                figures: figures(),
+            }],
+            get: vec![GetReport { source: Source::Disk, concurrency: 1, figures: figures() }],
+            client_threads: 1,
+            cpus: 2,
+        };
+        let json = serde_json::to_value(&report).unwrap();
+        assert_eq!(json["memory_bytes_per_needle"]["writable"], 9.5);
+        assert_eq!(json["disk_bytes_per_needle"]["with_index"], 48.5);
+        for row in [&json["append"][0], &json["get"][0]] {
+            assert_eq!(row["floor_ratio"], 0.8);
+            assert_eq!(row["ops_per_s"], 80.0);
+        }
+        assert_eq!(json["append"][0]["durability"], "sync");
+        assert_eq!(json["get"][0]["source"], "disk");
+    }
+
+    #[test]
+    fn a_row_speaks_of_needles_not_of_appends() {
+        let row = row("append, async", 1, 64, &figures());
+        assert!(["1 × 64", " 5120 ", " 6400 ", " 80 % "].iter().all(|cell| row.contains(cell)), "{row}");
+    }
+}

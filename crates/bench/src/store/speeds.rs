@@ -1,0 +1,243 @@
+//! How fast the store is, against its floors.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_command::Stop;
+use hay_common::disk::RealDisk;
+use hay_common::ids::{Cookie, NeedleKey, VolumeId};
+use hay_common::limits::ZERO_AHEAD_BYTES;
+use hay_common::model::Durability;
+use hay_needle::record_len;
+use hay_volume_server::store::Store;
+
+use super::fill::append;
+use super::ground::APPENDS;
+use super::needles::{EPOCH, Needles, volume_id};
+use super::reads::Read;
+use super::report::{AppendReport, GetReport, Source, shown};
+use super::{StoreBench, failed};
+use crate::alternate::{Alternation, ops};
+use crate::content::Contents;
+use crate::flags::PairArgs;
+use crate::load::{Extent, Load, LoadError, Slice};
+use crate::pairs::Course;
+use crate::report::{FloorSums, ModeReport, Sums, mode_report};
+use crate::stats::add;
+use crate::sync::{self, SyncFloor};
+
+/// Callers at once.
+const CONCURRENCIES: [usize; 3] = [1, 16, 64];
+/// A lone caller brings so many needles at a time, or fewer that have so many bytes together.
+const BATCH_NEEDLES: u64 = 64;
+const BATCH_BYTES: u64 = 1 << 20;
+/// Bytes that one measuring of appends may write. They are removed before the next.
+const APPENDS_BYTES_MAX: u64 = 4 << 30;
+/// No disk here takes more in a second.
+const BYTES_PER_S_MAX: f64 = 2e9;
+
+/// Slices of appends, and the bytes that each may write. As many pairs again may be repeated, twice.
+fn slices(pairing: &PairArgs) -> (u64, u64) {
+    let slices = 3 * u64::from(pairing.pairs);
+    let fastest = (pairing.slice.as_secs_f64() * BYTES_PER_S_MAX) as u64;
+    (slices, fastest.min(APPENDS_BYTES_MAX / slices))
+}
+
+/// Bytes that the measuring of appends takes on disk at most, its floor's file included.
+pub fn appends_bytes(pairing: &PairArgs) -> u64 {
+    let (slices, bytes) = slices(pairing);
+    slices * bytes + 2 * ZERO_AHEAD_BYTES + sync::FILE_BYTES_MAX
+}
+
+/// The needle of a list whose turn it is: all come before one comes again.
+fn turn<T>(list: &[T], number: u64) -> Option<&T> {
+    list.get((number % (list.len() as u64).max(1)) as usize)
+}
+
+/// Gets the needles of a sample.
+struct Gets<'a> {
+    store: &'a Store,
+    /// Where they are and what they are called, which whoever asks a store knows. Made before: it is none of the store's work.
+    names: Vec<(VolumeId, NeedleKey, Cookie)>,
+}
+
+impl Load for Gets<'_> {
+    type Session = ();
+
+    async fn open(&self) -> Result<(), LoadError> {
+        Ok(())
+    }
+
+    async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+        let Some((volume, key, cookie)) = turn(&self.names, number) else { return Ok(()) };
+        self.store.read(*volume, *key, *cookie).await.map(drop).map_err(LoadError::local)
+    }
+}
+
+/// Reads the same bytes without the store.
+struct Preads<'a>(&'a [Read]);
+
+impl Load for Preads<'_> {
+    type Session = Vec<u8>;
+
+    async fn open(&self) -> Result<Vec<u8>, LoadError> {
+        Ok(vec![0; self.0.iter().map(|read| read.len).max().unwrap_or(0)])
+    }
+
+    async fn once(&self, buffer: &mut Vec<u8>, number: u64) -> Result<(), LoadError> {
+        let Some(read) = turn(self.0, number) else { return Ok(()) };
+        let buffer = buffer.get_mut(..read.len).unwrap_or_default();
+        read.file.read_at(buffer, read.offset).map(drop).map_err(LoadError::local)
+    }
+}
+
+/// Appends new needles.
+struct Appends<'a> {
+    store: &'a Store,
+    needles: &'a Needles,
+    data: Bytes,
+    batch: u64,
+}
+
+impl Load for Appends<'_> {
+    type Session = ();
+
+    async fn open(&self) -> Result<(), LoadError> {
+        Ok(())
+    }
+
+    async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+        let numbers = number * self.batch..(number + 1) * self.batch;
+        let made = numbers.map(|number| self.needles.needle_of(number, self.data.clone()));
+        let made = made.collect::<Result<_, _>>().map_err(LoadError::local)?;
+        append(self.store, volume_id(0), made).await
+    }
+}
+
+impl StoreBench<'_> {
+    /// Gets of the sampled needles; `reads` are those that they take.
+    pub fn gets(&self, store: &Store, sample: &[u64], reads: &[Read]) -> Result<Vec<GetReport>, Stop> {
+        let name = |number: &u64| {
+            let (key, cookie) = self.needles.name(*number);
+            (self.needles.volume(*number), key, cookie)
+        };
+        let gets = Gets { store, names: sample.iter().map(name).collect() };
+        let mut reports = Vec::new();
+        for source in [Source::Cache, Source::Disk] {
+            for concurrency in CONCURRENCIES {
+                let figures = self.get(&gets, &Preads(reads), source, concurrency)?;
+                reports.push(GetReport { source, concurrency, figures });
+            }
+        }
+        Ok(reports)
+    }
+
+    fn get(
+        &self,
+        gets: &Gets<'_>,
+        preads: &Preads<'_>,
+        source: Source,
+        concurrency: usize,
+    ) -> Result<ModeReport, Stop> {
+        // What was read once is in the page cache from then on.
+        let (count_max, preading) = match source {
+            Source::Cache => (u64::MAX, self.cpus),
+            Source::Disk => (gets.names.len() as u64, concurrency),
+        };
+        let extent = |threads, time_max| Extent { from: 0, count_max, time_max, concurrency, threads };
+        let ready = || match source {
+            Source::Cache => Ok(()),
+            Source::Disk => self.ground.forget_volumes(),
+        };
+        self.pairs(
+            &format!("get, {concurrency} at once, from the {}", source.name()),
+            self.needles.data_bytes() / self.needles.count,
+            FloorSums::new("pread"),
+            |time| {
+                ready()?;
+                self.slice(gets, extent(self.cpus, time))
+            },
+            |time| {
+                ready()?;
+                let (slice, sums) = self.slice(preads, extent(preading, time))?;
+                Ok((slice.ops, slice.rate(), sums.cpu_s))
+            },
+        )
+    }
+
+    /// Appends, synced and not.
+    pub fn appends(&self) -> Result<Vec<AppendReport>, Stop> {
+        let mut reports = Vec::new();
+        for durability in [Durability::Sync, Durability::Async] {
+            for concurrency in CONCURRENCIES {
+                reports.push(self.append(durability, concurrency)?);
+            }
+        }
+        Ok(reports)
+    }
+
+    /// On a store of its own, which is removed.
+    fn append(&self, durability: Durability, concurrency: usize) -> Result<AppendReport, Stop> {
+        let record_bytes = record_len(self.needles.size);
+        let batch = match concurrency {
+            1 => (BATCH_BYTES / record_bytes).clamp(1, BATCH_NEEDLES),
+            _ => 1,
+        };
+        let store = self.open(APPENDS, RealDisk::shared(), durability, ZERO_AHEAD_BYTES)?;
+        store.create(volume_id(0), EPOCH, self.needles.class()).map_err(failed)?;
+        let data = Contents::new(0, self.needles.size.into()).whole(0);
+        let load = Appends { store: &store, needles: &self.needles, data, batch };
+        let same = Contents::new(0, batch * record_bytes).whole(0);
+        let floor = SyncFloor::prepare(self.ground.dir(), same, concurrency, self.random.as_ref())?;
+        let floor = if durability == Durability::Async { floor.unsynced() } else { floor };
+        let count_max = (slices(&self.args.pairing).1 / (batch * record_bytes)).max(1);
+        let mut from = 0;
+        let figures = self.pairs(
+            &format!("append, {concurrency} at once, {batch} needles each, durability {}", shown(durability)),
+            batch * u64::from(self.needles.size),
+            FloorSums::new("write"),
+            |time_max| {
+                self.ground.settle()?;
+                let extent = Extent { from, count_max, time_max, concurrency, threads: self.cpus };
+                let (slice, sums) = self.slice(&load, extent)?;
+                from += slice.ops;
+                Ok((slice, sums))
+            },
+            |time| {
+                self.ground.settle()?;
+                let slice = floor.run(time, self.clock.as_ref())?;
+                Ok((slice.ops, slice.ops as f64 * 1e9 / (slice.elapsed_ns as f64).max(1.0), None))
+            },
+        )?;
+        store.close();
+        drop(store);
+        self.ground.remove(APPENDS)?;
+        Ok(AppendReport { durability, concurrency, needles_per_append: batch, figures })
+    }
+
+    /// Pairs of `work` and `floor`; the latter gives its operations, their rate, and its CPU seconds.
+    fn pairs(
+        &self,
+        what: &str,
+        bytes: u64,
+        mut sums: FloorSums,
+        mut work: impl FnMut(Duration) -> Result<(Slice, Sums), Stop>,
+        mut floor: impl FnMut(Duration) -> Result<(u64, f64, Option<f64>), Stop>,
+    ) -> Result<ModeReport, Stop> {
+        let PairArgs { pairs, slice } = self.args.pairing;
+        let alternation = Alternation { what, floors: &[sums.name], slice, shown: ops, out: self.out };
+        let kept = alternation.run(
+            // Slices end by their time.
+            Course::new(pairs, 0),
+            |_, time| work(time),
+            |time| {
+                let (ops, rate, cpu_s) = floor(time)?;
+                sums.ops += ops;
+                sums.cpu_s = add(sums.cpu_s, cpu_s);
+                Ok(vec![rate])
+            },
+        )?;
+        let all = kept.told.iter().fold(Sums::default(), Sums::with);
+        Ok(mode_report(bytes, &kept, &all, &[sums]))
+    }
+}

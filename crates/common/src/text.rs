@@ -1,0 +1,25 @@
+//! Display of text that users supplied.
+
+/// A stored or local name as a terminal may show it: control characters are spelled out, so that no name can
+/// steer the terminal.
+pub fn shown(name: &str) -> String {
+    if name.chars().any(char::is_control) {
+        return name.chars().flat_map(spell).collect();
+    }
+    name.to_owned()
+}
+
+fn spell(c: char) -> Vec<char> {
+    if c.is_control() { c.escape_default().collect() } else { vec![c] }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_steers_the_terminal() {
+        assert_eq!(shown("a\u{1b}[2Jb\n"), "a\\u{1b}[2Jb\\n");
+        assert_eq!(shown("größe"), "größe");
+    }
+}

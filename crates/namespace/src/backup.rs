@@ -1,0 +1,127 @@
+//! Backups of the metadata, and what they hold on to.
+//!
+//! A backup refers to contents that may be removed the next day. So while one is kept, what is condemned stays where it is, under the
+//! time when that was; and it goes on to its end when no backup is kept that was begun before.
+
+use hay_common::audit::Action;
+use hay_common::ids::BackupId;
+
+use super::apply::Context;
+use super::audit;
+use super::command::Reply;
+use super::rows::{Order, Rows, RowsError, Walk, first, read};
+use crate::limits::BACKUPS_MAX;
+use crate::schema::keys::{self, Family, Key};
+use crate::schema::values::{BackupRow, RestoredRow, Row};
+
+/// A backup that is kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Kept {
+    /// Which.
+    pub id: BackupId,
+    /// Since when, and until when.
+    pub row: BackupRow,
+    /// These metadata came from it.
+    pub is_source: bool,
+}
+
+/// The backups that are kept.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn backups(rows: &dyn Rows) -> Result<Vec<Kept>, RowsError> {
+    let source = read::<RestoredRow>(rows, &keys::restored())?.map(|row| row.backup);
+    let mut kept = Vec::new();
+    rows.walk(&keys::all(Family::Backup), Order::Forward, &mut |key, value| {
+        let id = keys::backup_in(key)
+            .ok_or_else(|| RowsError::Contradiction("the key of a backup is cut short".to_owned()))?;
+        kept.push(Kept { id, row: BackupRow::decode(value)?, is_source: source == Some(id) });
+        Ok(Walk::On)
+    })?;
+    Ok(kept)
+}
+
+/// Since when the oldest of them is kept.
+fn oldest_ms(rows: &dyn Rows) -> Result<Option<u64>, RowsError> {
+    Ok(backups(rows)?.iter().map(|kept| kept.row.since_ms).min())
+}
+
+/// Keeps what is there now for a backup. `done: 0`: there are as many as there may be.
+///
+/// One that is known is kept for as long from now on, and never shorter than was said before: whoever asks again may have its rows made anew.
+pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -> Result<Reply, RowsError> {
+    let expires_ms = context.lives_until(std::time::Duration::from_millis(keep_ms));
+    if let Some(known) = context.read::<BackupRow>(&keys::backup(id))? {
+        if known.expires_ms.is_some_and(|before| before < expires_ms) {
+            context.batch.put(keys::backup(id), &BackupRow { expires_ms: Some(expires_ms), ..known });
+        }
+        return Ok(Reply::Swept { done: 1, more: false });
+    }
+    if backups(context.batch)?.len() >= BACKUPS_MAX {
+        return Ok(Reply::Swept { done: 0, more: false });
+    }
+    let row =
+        BackupRow { since_ms: context.log_ms, taken_ms: context.moment(), expires_ms: Some(expires_ms) };
+    context.batch.put(keys::backup(id), &row);
+    let told = audit::of_backup(context, Action::BeginBackup, id)?;
+    audit::record(context, told)?;
+    Ok(Reply::Swept { done: 1, more: false })
+}
+
+/// Forgets a backup. One that is not there is forgotten already.
+pub(super) fn release(context: &mut Context<'_, '_>, id: BackupId) -> Result<Reply, RowsError> {
+    let there = context.exists(&keys::backup(id))?;
+    if there {
+        context.batch.remove(keys::backup(id));
+        let told = audit::of_backup(context, Action::ReleaseBackup, id)?;
+        audit::record(context, told)?;
+    }
+    Ok(Reply::Swept { done: there.into(), more: false })
+}
+
+/// Forgets backups whose time is over.
+pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<(), RowsError> {
+    let is_over = |kept: &Kept| kept.row.expires_ms.is_some_and(|ms| ms <= context.log_ms);
+    let over: Vec<Kept> = backups(context.batch)?.into_iter().filter(is_over).collect();
+    over.into_iter().for_each(|kept| context.batch.remove(keys::backup(kept.id)));
+    Ok(())
+}
+
+/// Whether what is condemned now has to stay.
+pub(super) fn pins(rows: &dyn Rows) -> Result<bool, RowsError> {
+    Ok(first(rows, &keys::all(Family::Backup), Order::Forward)?.is_some())
+}
+
+/// What no backup holds on to any more.
+fn let_go(rows: &dyn Rows) -> Result<std::ops::Range<Key>, RowsError> {
+    Ok(match oldest_ms(rows)? {
+        None => keys::all(Family::Pinned),
+        // What was condemned in the very moment when it was begun it may have.
+        Some(oldest) => keys::until(Family::Pinned, oldest.saturating_sub(1)),
+    })
+}
+
+/// Whether something could go on to its end.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn is_any_let_go(rows: &dyn Rows) -> Result<bool, RowsError> {
+    Ok(first(rows, &let_go(rows)?, Order::Forward)?.is_some())
+}
+
+/// Lets condemned copies go on to their end, at most `max`, that no backup holds on to any more.
+pub(super) fn unpin(context: &mut Context<'_, '_>, max: u32) -> Result<Reply, RowsError> {
+    let (range, max) = (let_go(context.batch)?, max as usize);
+    let mut free: Vec<(Key, Vec<u8>)> = Vec::new();
+    context.batch.walk(&range, Order::Forward, &mut |key, value| {
+        free.push((key.to_vec(), value.to_vec()));
+        Ok(if free.len() < max { Walk::On } else { Walk::Stop })
+    })?;
+    let done = free.len();
+    for (key, value) in free {
+        let condemned = keys::unpinned(&key)
+            .ok_or_else(|| RowsError::Contradiction("the key of a pinned copy is cut short".to_owned()))?;
+        context.batch.carry(key, condemned, value);
+    }
+    Ok(Reply::Swept { done: done as u64, more: done == max })
+}

@@ -1,0 +1,90 @@
+//! The meter in the row of a tenant's usage.
+
+use crate::limits::USAGE_DAYS_ENDED_MAX;
+use crate::schema::charging::{Day, Meter};
+use crate::schema::values::UsageRow;
+
+/// Milliseconds of a day.
+pub const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// When the day of a moment began, in UTC.
+pub fn day_of(ms: u64) -> u64 {
+    ms - ms % DAY_MS
+}
+
+/// Counts what a tenant has had since its meter ran last, which is what its row says. `ended` is given the days that have ended since, each with
+/// when it began.
+pub fn run(usage: &mut UsageRow, now_ms: u64, mut ended: impl FnMut(u64, Day)) {
+    let UsageRow { logical_bytes: bytes, files, .. } = *usage;
+    let meter = usage.meter.get_or_insert(Meter::since(now_ms));
+    let oldest_ms = day_of(now_ms).saturating_sub(USAGE_DAYS_ENDED_MAX * DAY_MS);
+    if meter.until_ms < oldest_ms {
+        // The log time has jumped by more than a year. Nobody may have to wait until all its days are written.
+        (meter.until_ms, meter.day) = (oldest_ms, Day::default());
+    }
+    while day_of(meter.until_ms) < day_of(now_ms) {
+        let day_ms = day_of(meter.until_ms);
+        count(meter, bytes, day_ms + DAY_MS);
+        ended(day_ms, Day { bytes, files, ..std::mem::take(&mut meter.day) });
+    }
+    count(meter, bytes, now_ms);
+}
+
+fn count(meter: &mut Meter, bytes: u64, until_ms: u64) {
+    let ms = u128::from(until_ms.saturating_sub(meter.until_ms));
+    meter.day.stored += u128::from(bytes) * ms;
+    meter.day.charged += u128::from(meter.paid.unwrap_or(bytes)) * ms;
+    meter.until_ms = meter.until_ms.max(until_ms);
+}
+
+/// What a tenant has used of the day on which its meter ran last.
+pub fn so_far(usage: &UsageRow) -> Option<(u64, Day)> {
+    let meter = usage.meter?;
+    Some((day_of(meter.until_ms), Day { bytes: usage.logical_bytes, files: usage.files, ..meter.day }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOON: u64 = 20_000 * DAY_MS + DAY_MS / 2;
+
+    fn ran(usage: &mut UsageRow, now_ms: u64) -> Vec<(u64, Day)> {
+        let mut days = Vec::new();
+        run(usage, now_ms, |day_ms, day| days.push((day_ms, day)));
+        days
+    }
+
+    #[test]
+    fn days_are_cut_at_midnight_to_the_millisecond() {
+        let mut usage = UsageRow { logical_bytes: 10, files: 2, ..UsageRow::default() };
+        assert_eq!(ran(&mut usage, NOON), [], "what was before nobody has counted");
+        assert_eq!(ran(&mut usage, NOON + 5), []);
+        assert_eq!(so_far(&usage).unwrap().1.stored, 50);
+        usage.logical_bytes = 3;
+        usage.meter.as_mut().unwrap().paid = Some(1);
+        let days = ran(&mut usage, NOON + 2 * DAY_MS);
+        let half = u128::from(DAY_MS / 2);
+        let whole = 2 * half;
+        let sums = |day: &Day| (day.stored, day.charged, day.bytes, day.files);
+        assert_eq!(
+            days.iter().map(|(ms, _)| *ms).collect::<Vec<_>>(),
+            [0, 1].map(|n| day_of(NOON) + n * DAY_MS)
+        );
+        assert_eq!(sums(&days[0].1), (50 + 3 * (half - 5), 50 + half - 5, 3, 2));
+        assert_eq!(sums(&days[1].1), (3 * whole, whole, 3, 2));
+        assert_eq!(sums(&so_far(&usage).unwrap().1), (3 * half, half, 3, 2));
+        // The log time does not go back, and a meter neither.
+        assert_eq!(ran(&mut usage, NOON), []);
+        assert_eq!(so_far(&usage).unwrap().1.stored, 3 * half);
+    }
+
+    #[test]
+    fn after_a_jump_of_years_only_the_last_days_are_written() {
+        let mut usage = UsageRow { logical_bytes: 1, ..UsageRow::default() };
+        ran(&mut usage, NOON);
+        let days = ran(&mut usage, NOON + 10_000 * DAY_MS);
+        assert_eq!(days.len() as u64, USAGE_DAYS_ENDED_MAX);
+        assert!(days.iter().all(|(_, day)| day.stored == u128::from(DAY_MS)));
+    }
+}

@@ -1,0 +1,150 @@
+//! Who pays for contents that several tenants have, looked up a page of contents at a time.
+//!
+//! Contents are found by their hashes in what each tenant has: until the merger has been there, each tenant has a copy of its own, and that says nothing of the
+//! others. All tenants are looked through side by side, over the same range of hashes.
+
+use std::collections::BTreeMap;
+
+use hay_common::charging::Charging;
+use hay_common::ids::{ContentHash, TenantId};
+
+use crate::rows::{Order, Rows, RowsError, Walk, keys_of, read};
+use crate::schema::charging::{OwnRow, owned, owned_content};
+use crate::schema::keys::{self, Family};
+use crate::schema::values::{Counters, Row};
+
+/// A tenant that has a content. In the order in which they came to have it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Holder {
+    /// Since when, in ms.
+    pub since_ms: u64,
+    /// Who.
+    pub tenant: TenantId,
+}
+
+/// What a page of contents costs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page {
+    /// Tenants, and how many bytes they pay for.
+    pub found: Vec<(TenantId, u64)>,
+    /// With which content the next page begins; `None` after the last.
+    pub next: Option<ContentHash>,
+}
+
+/// How many bytes each of those pays for who have a content of `size`: together just that, but for `full`.
+pub fn pay(by: Charging, size: u64, holders: &mut [Holder]) -> Vec<(TenantId, u64)> {
+    holders.sort_unstable();
+    let count = holders.len() as u64;
+    let part = |(at, holder): (u64, &Holder)| {
+        let bytes = match by {
+            Charging::Full => size,
+            Charging::FirstOwner if at == 0 => size,
+            Charging::FirstOwner => 0,
+            // What can't be divided those pay who had it first, a byte each.
+            Charging::Split => size / count + u64::from(at < size % count),
+        };
+        (holder.tenant, bytes)
+    };
+    (0..).zip(holders.iter()).map(part).collect()
+}
+
+/// What the contents from `from` on cost by `by`: of a page with some `max` references of tenants to contents.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn page(rows: &dyn Rows, by: Charging, from: &ContentHash, max: usize) -> Result<Page, RowsError> {
+    let mut contents = Contents { held: BTreeMap::new(), count: 0, end: likely_end(rows, from, max)? };
+    for key in keys_of(rows, &keys::all(Family::Usage), Order::Forward, usize::MAX)? {
+        let tenant = keys::tenant_in(&key).ok_or_else(|| RowsError::cut_short(Family::Usage))?;
+        contents.add(rows, tenant, from, max)?;
+    }
+    let mut found: BTreeMap<TenantId, u64> = BTreeMap::new();
+    for (size, mut holders) in contents.held.into_values() {
+        for (tenant, bytes) in pay(by, size.into(), &mut holders) {
+            *found.entry(tenant).or_default() += bytes;
+        }
+    }
+    found.retain(|_, bytes| *bytes > 0);
+    Ok(Page { found: found.into_iter().collect(), next: contents.end })
+}
+
+/// Contents of a range of hashes, and who has them.
+struct Contents {
+    held: BTreeMap<ContentHash, (u32, Vec<Holder>)>,
+    /// Holders of all.
+    count: usize,
+    /// The first that is not in the range.
+    end: Option<ContentHash>,
+}
+
+impl Contents {
+    fn add(
+        &mut self,
+        rows: &dyn Rows,
+        tenant: TenantId,
+        from: &ContentHash,
+        max: usize,
+    ) -> Result<(), RowsError> {
+        let end = self.end.map_or_else(|| owned(tenant).end, |end| keys::own(tenant, &end));
+        rows.walk(&(keys::own(tenant, from)..end), Order::Forward, &mut |key, value| {
+            let hash = owned_content(key).ok_or_else(|| RowsError::cut_short(Family::Own))?;
+            if self.end.is_some_and(|end| hash >= end) {
+                return Ok(Walk::Stop);
+            }
+            let own = OwnRow::decode(value)?;
+            let (_, holders) = self.held.entry(hash).or_insert_with(|| (own.size, Vec::new()));
+            holders.push(Holder { since_ms: own.since_ms, tenant });
+            self.count += 1;
+            if self.count > max {
+                self.halve();
+            }
+            Ok(Walk::On)
+        })
+    }
+
+    /// Leaves the later half of the contents to the next page. One content is never divided, however many have it.
+    fn halve(&mut self) {
+        let middle = self.held.keys().nth(self.held.len() / 2).copied();
+        if let Some(middle) = middle.filter(|_| self.held.len() > 1) {
+            let later = self.held.split_off(&middle);
+            self.count -= later.values().map(|(_, holders)| holders.len()).sum::<usize>();
+            self.end = Some(middle);
+        }
+    }
+}
+
+/// Where a page of about half of `max` ends: hashes are spread evenly. Where a page would be larger all the same it is cut while it is read.
+fn likely_end(rows: &dyn Rows, from: &ContentHash, max: usize) -> Result<Option<ContentHash>, RowsError> {
+    let all = read::<Counters>(rows, &keys::counters())?.unwrap_or_default().contents_owned;
+    let pages = all / (max as u64 / 2).max(1);
+    let begin = from.0.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
+    let end = u64::MAX.checked_div(pages).and_then(|width| begin.checked_add(width));
+    Ok(end.map(|end| {
+        let mut hash = [0; 32];
+        hash.iter_mut().zip(end.to_be_bytes()).for_each(|(to, byte)| *to = byte);
+        ContentHash(hash)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_content_is_paid_to_the_byte() {
+        let id = |n: u128| TenantId::from_random(n << 64);
+        // Two came at the same moment.
+        let holders = [(7, 3), (5, 2), (5, 1)].map(|(since_ms, n)| Holder { since_ms, tenant: id(n) });
+        for (by, size, expected) in [
+            (Charging::Full, 11, [11, 11, 11]),
+            (Charging::FirstOwner, 11, [11, 0, 0]),
+            (Charging::Split, 11, [4, 4, 3]),
+            (Charging::Split, 12, [4, 4, 4]),
+            (Charging::Split, 1, [1, 0, 0]),
+        ] {
+            let paid = pay(by, size, &mut holders.clone());
+            assert_eq!(paid, [1, 2, 3].map(id).into_iter().zip(expected).collect::<Vec<_>>(), "{by}, {size}");
+        }
+        assert_eq!(pay(Charging::Split, 1, &mut []), []);
+    }
+}

@@ -1,0 +1,128 @@
+//! The index of contents that tenants have from each other by shares, on every engine (docs/design/postgresql.md).
+//!
+//! A content that came by an import is noted for both tenants in the commit that brought it, and forgotten for both in the one in which the importer lets
+//! go of it. It stands by the tenant, the side and the hash: so each question is one range of rows. It opens nothing: who may read what is decided elsewhere.
+
+use hay_common::ids::{ContentHash, TenantId};
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+use hay_common::model::Chunk;
+
+use super::SINCE;
+use crate::apply::{Applied, Context, may_write};
+use crate::command::Caller;
+use crate::limits::SPACES_PER_TENANT_MAX;
+use crate::permissions::enter;
+use crate::rows::{Order, Rows, RowsError, Walk, keys_of, read};
+use crate::schema::charging::{
+    OwnRow, ShareType, SharedContentRow, Side, shared_content, shared_contents, shared_place, shared_with,
+};
+use crate::schema::keys::{Family, own};
+use crate::schema::spaces::{last_id, memberships};
+use crate::schema::values::Row;
+
+/// Notes that a tenant has a content from `owner`, unless it has it from somebody already.
+pub(crate) fn note(
+    context: &mut Context<'_, '_>,
+    (owner, tenant): (TenantId, TenantId),
+    (chunk, by): (&Chunk, ShareType),
+    own: &mut OwnRow,
+) {
+    if context.version < SINCE || own.from.is_some() {
+        return;
+    }
+    own.from = Some(owner);
+    let row = SharedContentRow { size: chunk.size, by, since_ms: context.moment() };
+    context.batch.put(shared_content(tenant, Side::From, &chunk.hash, owner), &row);
+    context.batch.put(shared_content(owner, Side::To, &chunk.hash, tenant), &row);
+}
+
+/// Forgets it, when the tenant lets go of the content.
+pub(crate) fn forget(
+    context: &mut Context<'_, '_>,
+    (owner, tenant): (TenantId, TenantId),
+    hash: &ContentHash,
+) {
+    context.batch.remove(shared_content(tenant, Side::From, hash, owner));
+    context.batch.remove(shared_content(owner, Side::To, hash, tenant));
+}
+
+/// Forgets some of what others have from a deleted tenant. They keep the contents.
+pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
+    let gone = keys_of(context.batch, &shared_contents(tenant, Side::To, None), Order::Forward, max)?;
+    let done = gone.len();
+    gone.into_iter().for_each(|key| context.batch.remove(key));
+    Ok(done)
+}
+
+/// Which of them are asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedQuery {
+    /// From which side.
+    pub side: Side,
+    /// Only this content.
+    pub hash: Option<ContentHash>,
+    /// What comes after this place; empty: from the first on.
+    pub after: Vec<u8>,
+    /// At most so many.
+    pub limit: usize,
+}
+
+/// A content that the caller's tenant has in common with another one by a share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SharedContent {
+    /// Which.
+    pub hash: ContentHash,
+    /// The other tenant. Its name is told to nobody.
+    pub other: TenantId,
+    /// What else is known.
+    pub row: SharedContentRow,
+}
+
+/// Those of a tenant's shared namespaces that have a content: what is in one its members have in common.
+fn in_spaces(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Vec<SharedContent>, RowsError> {
+    let mut found = Vec::new();
+    for key in keys_of(rows, &memberships(tenant, true), Order::Forward, SPACES_PER_TENANT_MAX)? {
+        let space = last_id(&key).ok_or_else(|| RowsError::cut_short(Family::Membership))?;
+        if let Some(own) = read::<OwnRow>(rows, &own(space, hash))? {
+            let row = SharedContentRow { size: own.size, by: ShareType::Consortium, since_ms: own.since_ms };
+            found.push(SharedContent { hash: *hash, other: space, row });
+        }
+    }
+    Ok(found)
+}
+
+/// A page of them in the order of their hashes, and where the next one begins.
+///
+/// # Errors
+/// `unauthenticated`; `forbidden` to keys that may only read; `not_found` to guests.
+pub fn contents(
+    rows: &dyn Rows,
+    caller: Caller,
+    wanted: &SharedQuery,
+) -> Applied<(Vec<SharedContent>, Option<Vec<u8>>)> {
+    let who = enter(rows, caller)?;
+    may_write(&who)?;
+    let limit = if wanted.limit == 0 { LIST_PAGE_DEFAULT } else { wanted.limit.min(LIST_PAGE_MAX) };
+    let mut range = shared_contents(who.tenant, wanted.side, wanted.hash.as_ref());
+    if !wanted.after.is_empty() {
+        let all = shared_contents(who.tenant, wanted.side, None).start;
+        range.start = range.start.max([all.as_slice(), &wanted.after, &[0]].concat());
+    }
+    let (mut found, mut last, mut more) = (Vec::new(), Vec::new(), false);
+    if let (Some(hash), Side::From, true) = (wanted.hash, wanted.side, wanted.after.is_empty()) {
+        found = in_spaces(rows, who.tenant, &hash)?;
+    }
+    // They have no place from which a next page could go on, so they come with the first one, beyond its limit.
+    let spaces = found.len();
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        if found.len() - spaces >= limit {
+            more = true;
+            return Ok(Walk::Stop);
+        }
+        let (hash, other) = shared_with(key).ok_or_else(|| RowsError::cut_short(Family::SharedContent))?;
+        found.push(SharedContent { hash, other, row: SharedContentRow::decode(value)? });
+        last = shared_place(key).to_vec();
+        Ok(Walk::On)
+    })?;
+    Ok((found, more.then_some(last)))
+}

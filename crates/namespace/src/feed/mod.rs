@@ -1,0 +1,98 @@
+//! The feed of a tenant's tree: every change, in the order of the commits, for those who follow it.
+//!
+//! A change is a row beside what it tells of, written by the same command: so there is none without the other, on any engine and
+//! after any crash. Each tenant's changes are numbered by themselves, without gaps, so that whoever reads them misses none, and learns
+//! nothing of what others do. They are kept for a time, in which a reader may be away (docs/design/metadata.md).
+
+use hay_common::ids::TenantId;
+
+use super::apply::Context;
+use super::command::Reply;
+use super::retention;
+use super::rows::{Order, Rows, RowsError, Walk, read};
+use crate::schema::keys::{self, Family};
+use crate::schema::values::{ChangeRow, FeedRow, Mark, Row, TreeChange};
+
+pub mod query;
+
+/// Adds changes to a tenant's feed, in their order.
+pub(super) fn tell(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    changes: impl IntoIterator<Item = TreeChange>,
+) -> Result<(), RowsError> {
+    let mut changes = changes.into_iter().peekable();
+    if changes.peek().is_none() {
+        return Ok(());
+    }
+    let key = keys::feed(tenant);
+    let mut feed: FeedRow = context.read(&key)?.unwrap_or_default();
+    let ms = context.moment();
+    if feed.last == feed.gone {
+        context.batch.put(keys::change_expiry(ms, tenant), &Mark);
+    }
+    for change in changes {
+        feed.last += 1;
+        context.batch.put(keys::change(tenant, feed.last), &ChangeRow { ms, change });
+    }
+    context.batch.put(key, &feed);
+    Ok(())
+}
+
+/// Whether changes could be forgotten now: a look is cheap, a command is a sync.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
+    retention::is_due(rows, Family::ChangeExpiry, kept_ms)
+}
+
+/// Forgets changes that were kept for `kept_ms`, at most `max`.
+pub(super) fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
+    retention::forget(context, (Family::ChangeExpiry, kept_ms, max), |context, key, until_ms, max| {
+        let tenant = keys::expiring_changes(key).ok_or_else(|| damaged("the time of changes"))?;
+        drop_oldest(context, tenant, until_ms, max)
+    })
+}
+
+fn damaged(what: &str) -> RowsError {
+    RowsError::Contradiction(format!("a key of {what} is cut short"))
+}
+
+/// Drops changes of a tenant from the oldest on: those of up to `until_ms`, at most `max`. Says how many.
+pub(super) fn drop_oldest(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    until_ms: u64,
+    max: usize,
+) -> Result<usize, RowsError> {
+    let Some(mut feed) = context.read::<FeedRow>(&keys::feed(tenant))? else { return Ok(0) };
+    let (mut dropped, mut oldest_ms, mut left_ms) = (0, None, None);
+    let all = keys::change(tenant, feed.gone.saturating_add(1))..keys::change(tenant, u64::MAX);
+    context.batch.walk(&all, Order::Forward, &mut |_, value| {
+        let ms = ChangeRow::decode(value)?.ms;
+        oldest_ms.get_or_insert(ms);
+        if ms > until_ms || dropped == max {
+            left_ms = Some(ms);
+            return Ok(Walk::Stop);
+        }
+        dropped += 1;
+        Ok(Walk::On)
+    })?;
+    let Some(oldest_ms) = oldest_ms else { return Ok(0) };
+    for _ in 0..dropped {
+        feed.gone += 1;
+        context.batch.remove(keys::change(tenant, feed.gone));
+    }
+    context.batch.remove(keys::change_expiry(oldest_ms, tenant));
+    if let Some(ms) = left_ms {
+        context.batch.put(keys::change_expiry(ms, tenant), &Mark);
+    }
+    context.batch.put(keys::feed(tenant), &feed);
+    Ok(dropped)
+}
+
+/// How many changes a tenant's tree has had.
+fn feed_of(rows: &dyn Rows, tenant: TenantId) -> Result<FeedRow, RowsError> {
+    Ok(read(rows, &keys::feed(tenant))?.unwrap_or_default())
+}

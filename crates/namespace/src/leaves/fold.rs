@@ -1,0 +1,158 @@
+//! Folds the list of a large file, a leaf with each command. A crash between two costs nothing: the file is whole after each.
+
+use hay_common::ids::{ContentHash, ManifestId, TenantId};
+use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
+use hay_common::manifest::{Child, Node};
+use hay_common::model::Chunk;
+
+use crate::apply::Context;
+use crate::command::Reply;
+use crate::content;
+use crate::manifest::refs_number;
+use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::schema::keys::{self, Key};
+use crate::schema::leaves::{FoldingRow, LeafRow, Part, folding, leaf_id};
+use crate::schema::values::{ManifestRow, ManifestState, RefsRow, Row};
+
+/// Chunks of a file that stand in rows of its own.
+struct Laid {
+    rows: Vec<Key>,
+    /// Where the first begins.
+    offset: u64,
+    chunks: Vec<Chunk>,
+    /// What the last row holds beyond those that were wanted.
+    behind: Vec<Chunk>,
+}
+
+fn bytes_of(chunks: &[Chunk]) -> u64 {
+    chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
+}
+
+/// Folds the next leaf of a file. What is left behind the last full one is laid in full rows.
+pub(crate) fn fold(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    id: ManifestId,
+) -> Result<Reply, RowsError> {
+    let key = folding(tenant, id);
+    let state = context.read::<ManifestRow>(&keys::manifest(tenant, id))?.map(|row| row.state);
+    let (Some(FoldingRow { next }), Some(ManifestState::Published { chunk_count, .. })) =
+        (context.read(&key)?, state)
+    else {
+        context.batch.remove(key);
+        return Ok(Reply::Swept { done: 0, more: false });
+    };
+    let wanted = chunk_count.saturating_sub(next).min(MANIFEST_FANOUT as u32);
+    let Some(laid) = laid(context.batch, (tenant, id), next, wanted as usize)? else {
+        // Stopping for good would keep every other file from being served.
+        tracing::error!(%tenant, manifest = %id, next, "the list of a file is not as it should be, and stays as it is");
+        context.batch.remove(key);
+        return Ok(Reply::Swept { done: 0, more: false });
+    };
+    let end = next + wanted;
+    if laid.chunks.len() < MANIFEST_FANOUT {
+        laid.rows.into_iter().for_each(|row| context.batch.remove(row));
+        lay(context, (tenant, id), (next, laid.offset), &laid.chunks);
+    } else if !share(context, (tenant, id), next, laid)? {
+        return Ok(Reply::Swept { done: 0, more: true });
+    }
+    if end < chunk_count {
+        context.batch.put(key, &FoldingRow { next: end });
+    } else {
+        context.batch.remove(key);
+    }
+    Ok(Reply::Swept { done: wanted.into(), more: end < chunk_count })
+}
+
+/// So many chunks of a file from chunk `next` on, with which a row begins. `None` where they are not there like that.
+fn laid(
+    rows: &dyn Rows,
+    (tenant, id): (TenantId, ManifestId),
+    next: u32,
+    wanted: usize,
+) -> Result<Option<Laid>, RowsError> {
+    let mut laid =
+        Laid { rows: Vec::new(), offset: 0, chunks: Vec::with_capacity(wanted), behind: Vec::new() };
+    let (mut fits, mut end) = (wanted > 0, None);
+    let range = keys::refs(tenant, id, next)..keys::all_refs(tenant, id).end;
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        let Part::Chunks(row) = Part::decode(value)? else {
+            fits = false;
+            return Ok(Walk::Stop);
+        };
+        if end.is_none() {
+            laid.offset = row.offset;
+        }
+        let number = next.saturating_add(laid.chunks.len() as u32);
+        fits &= refs_number(key)? == number && end.is_none_or(|end| end == row.offset);
+        end = Some(row.end_offset());
+        laid.rows.push(key.to_vec());
+        laid.chunks.extend(row.chunks);
+        Ok(if fits && laid.chunks.len() < wanted { Walk::On } else { Walk::Stop })
+    })?;
+    if !fits || laid.chunks.len() < wanted {
+        return Ok(None);
+    }
+    laid.behind = laid.chunks.split_off(wanted);
+    Ok(Some(laid))
+}
+
+/// Has a file count on a leaf in the place of its chunks. `false`: the leaf is being given up, and what it counted on dropped; there is room for it again
+/// after that.
+fn share(
+    context: &mut Context<'_, '_>,
+    (tenant, id): (TenantId, ManifestId),
+    next: u32,
+    laid: Laid,
+) -> Result<bool, RowsError> {
+    let Laid { rows, offset, chunks, behind } = laid;
+    let bytes = bytes_of(&chunks);
+    let root = hash_of(&chunks);
+    let (leaf, chunk_count) = (leaf_id(&root), chunks.len() as u32);
+    let key = keys::manifest(tenant, leaf);
+    let files = match context.read::<ManifestRow>(&key)?.map(|row| row.state) {
+        None => 0,
+        Some(ManifestState::Published { entries, root: known, .. }) if known == root => entries,
+        Some(ManifestState::Published { .. } | ManifestState::Unpublished { .. }) => {
+            // Two leaves whose hashes begin alike: nobody finds such, and the file is as good without.
+            return Ok(true);
+        }
+        Some(ManifestState::Draining) => return Ok(false),
+    };
+    rows.into_iter().for_each(|row| context.batch.remove(row));
+    if files == 0 {
+        lay(context, (tenant, leaf), (0, 0), &chunks);
+        context.count(|c| c.manifests_published += 1)?;
+    } else {
+        // The leaf holds each of them: none can be the last reference.
+        context.batch.look_ahead(chunks.iter().map(|chunk| keys::own(tenant, &chunk.hash)).collect())?;
+        for chunk in &chunks {
+            content::release(context, tenant, &chunk.hash)?;
+        }
+    }
+    let state = ManifestState::Published { entries: files + 1, root, chunk_count, size: bytes };
+    context.batch.put(key, &ManifestRow::new(state));
+    context.batch.put(keys::refs(tenant, id, next), &LeafRow { offset, leaf, chunks: chunk_count, bytes });
+    lay(context, (tenant, id), (next + chunk_count, offset + bytes), &behind);
+    Ok(true)
+}
+
+fn hash_of(chunks: &[Chunk]) -> ContentHash {
+    let child = |chunk: &Chunk| Child { hash: chunk.hash, size: chunk.size.into() };
+    Node { level: 0, children: chunks.iter().map(child).collect() }.hash()
+}
+
+/// Writes chunks in full rows, from a number and an offset on.
+fn lay(
+    context: &mut Context<'_, '_>,
+    (tenant, id): (TenantId, ManifestId),
+    (mut number, mut offset): (u32, u64),
+    chunks: &[Chunk],
+) {
+    for some in chunks.chunks(REFS_PER_ROW_MAX) {
+        let row = RefsRow { offset, chunks: some.to_vec() };
+        offset = row.end_offset();
+        context.batch.put(keys::refs(tenant, id, number), &row);
+        number += some.len() as u32;
+    }
+}

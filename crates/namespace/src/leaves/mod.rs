@@ -1,0 +1,171 @@
+//! Leaves that large files have in common (docs/design/large-files.md).
+//!
+//! A file's chunks come in rows of its own. Once it is published, the background folds the list: each full leaf of its tree goes into a manifest that
+//! all files of the tenant with the same 1,024 chunks in that place count on, and the file has one row for it. Nothing else changes: the
+//! same chunks are read, and each of them is counted on as long as a file has it.
+
+mod fold;
+
+use hay_common::ids::{ManifestId, TenantId};
+use hay_common::limits::MANIFEST_FANOUT;
+use hay_common::model::Chunk;
+
+use super::apply::Context;
+use super::manifest::refs_number;
+use super::rows::{Order, Rows, RowsError, Walk, first};
+use crate::schema::keys::{self, Family};
+use crate::schema::leaves::{FoldingRow, Part, folded_next, folding};
+use crate::schema::values::{RefsRow, Row};
+
+pub(super) use fold::fold;
+
+/// The version of what commands do from which on lists are folded.
+pub const SINCE: u8 = 4;
+
+/// Whether a file of so many chunks has a full leaf.
+fn is_large(chunk_count: u32) -> bool {
+    chunk_count as usize >= MANIFEST_FANOUT
+}
+
+/// A file is there whose list may have to be folded.
+pub(super) fn note(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
+    if context.version >= SINCE && is_large(chunk_count) {
+        context.batch.put(folding(tenant, id), &FoldingRow { next: 0 });
+    }
+}
+
+/// No file has the list any more.
+pub(super) fn forget(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
+    if context.version >= SINCE && is_large(chunk_count) {
+        context.batch.remove(folding(tenant, id));
+    }
+}
+
+/// A list that is still to be folded: the next after `last`, and behind the last one the first again.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn next_to_fold(
+    rows: &dyn Rows,
+    last: Option<(TenantId, ManifestId)>,
+) -> Result<Option<(TenantId, ManifestId)>, RowsError> {
+    let all = keys::all(Family::Folding);
+    let behind = last.map(|(tenant, id)| [folding(tenant, id).as_slice(), &[0]].concat()..all.end.clone());
+    for range in behind.into_iter().chain([all]) {
+        if let Some((key, _)) = first(rows, &range, Order::Forward)? {
+            return folded_next(&key).map(Some).ok_or_else(|| RowsError::cut_short(Family::Folding));
+        }
+    }
+    Ok(None)
+}
+
+/// What begins at chunk `number` of a manifest or last before it, and with which chunk.
+fn part_before(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    id: ManifestId,
+    number: u32,
+) -> Result<Option<(u32, Part)>, RowsError> {
+    let range = keys::refs(tenant, id, 0)..keys::refs(tenant, id, number.saturating_add(1));
+    let Some((key, value)) = first(rows, &range, Order::Reverse)? else { return Ok(None) };
+    Ok(Some((refs_number(&key)?, Part::decode(&value)?)))
+}
+
+/// The row of chunks that begins at chunk `number` of a file or last before it, and with which chunk. Those of a leaf are told as they stand in the file.
+pub(super) fn row_before(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    id: ManifestId,
+    number: u32,
+) -> Result<Option<(u32, RefsRow)>, RowsError> {
+    let (start, leaf) = match part_before(rows, tenant, id, number)? {
+        None => return Ok(None),
+        Some((start, Part::Chunks(row))) => return Ok(Some((start, row))),
+        Some((start, Part::Leaf(leaf))) => (start, leaf),
+    };
+    let within = number.saturating_sub(start).min(leaf.chunks.saturating_sub(1));
+    match part_before(rows, tenant, leaf.leaf, within)? {
+        Some((nth, Part::Chunks(row))) => {
+            let offset = leaf.offset.saturating_add(row.offset);
+            Ok(Some((start.saturating_add(nth), RefsRow { offset, ..row })))
+        }
+        _ => {
+            Err(RowsError::Contradiction(format!("manifest {id} has leaf {}, which is not there", leaf.leaf)))
+        }
+    }
+}
+
+/// Chunks of a file from chunk `number` on, as many as stand in one row with it.
+pub(super) fn row_from(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    id: ManifestId,
+    number: u32,
+) -> Result<Option<RefsRow>, RowsError> {
+    let Some((start, mut row)) = row_before(rows, tenant, id, number)? else { return Ok(None) };
+    let before = (number.saturating_sub(start) as usize).min(row.chunks.len());
+    row.offset += row.chunks.drain(..before).map(|chunk| u64::from(chunk.size)).sum::<u64>();
+    Ok(Some(row).filter(|row| !row.chunks.is_empty()))
+}
+
+/// A chunk with its number, and where it begins in the file.
+pub(super) type Placed = (u32, u64, Chunk);
+
+/// At most `max` chunks of a file, from chunk `number` on.
+pub(super) fn chunks_from(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    id: ManifestId,
+    number: u32,
+    max: usize,
+) -> Result<Vec<Placed>, RowsError> {
+    let mut found = Vec::new();
+    let mut next = Some(number);
+    while let Some(number) = next.filter(|_| found.len() < max) {
+        next = match part_before(rows, tenant, id, number)? {
+            None => None,
+            Some((start, Part::Chunks(_))) => see(rows, (tenant, id), (start, number), (max, &mut found))?,
+            Some((start, Part::Leaf(leaf))) => {
+                let within = number.saturating_sub(start);
+                let had = found.len();
+                if let Some((first, _)) = part_before(rows, tenant, leaf.leaf, within)? {
+                    see(rows, (tenant, leaf.leaf), (first, within), (max, &mut found))?;
+                }
+                for (number, offset, _) in found.iter_mut().skip(had) {
+                    (*number, *offset) = (*number + start, *offset + leaf.offset);
+                }
+                // Behind the file's last chunk nothing is found.
+                (found.len() > had).then(|| start.saturating_add(leaf.chunks))
+            }
+        };
+    }
+    Ok(found)
+}
+
+/// Adds chunks from `number` on, which the row of chunk `start` holds or one behind it, until there are `max`. Where a leaf is in the way, gives its number.
+fn see(
+    rows: &dyn Rows,
+    (tenant, id): (TenantId, ManifestId),
+    (start, number): (u32, u32),
+    (max, found): (usize, &mut Vec<Placed>),
+) -> Result<Option<u32>, RowsError> {
+    let mut leaf = None;
+    let range = keys::refs(tenant, id, start)..keys::all_refs(tenant, id).end;
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        let start = refs_number(key)?;
+        let Part::Chunks(row) = Part::decode(value)? else {
+            leaf = Some(start);
+            return Ok(Walk::Stop);
+        };
+        let mut offset = row.offset;
+        for (nth, chunk) in row.chunks.iter().enumerate() {
+            let this = start.saturating_add(nth as u32);
+            if this >= number && found.len() < max {
+                found.push((this, offset, *chunk));
+            }
+            offset += u64::from(chunk.size);
+        }
+        Ok(if found.len() < max { Walk::On } else { Walk::Stop })
+    })?;
+    Ok(leaf)
+}

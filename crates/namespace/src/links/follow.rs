@@ -1,0 +1,231 @@
+//! Following links.
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::TenantId;
+use hay_common::model::LinkTarget;
+
+use crate::apply::{Applied, Refusal, authenticate, refuse};
+use crate::command::Caller;
+use crate::directory::entry_at;
+use crate::moves::Tree;
+use crate::path::EntryPath;
+use crate::permissions::{Need, Visitor, name_of, visit};
+use crate::query::absent;
+use crate::rows::{Rows, RowsError};
+use crate::schema::keys;
+use crate::schema::links::LeadsTo;
+use crate::schema::values::{Attribute, EntryRow};
+use crate::spaces::is_space;
+
+/// Where a path leads that has a link in it.
+pub struct Place {
+    /// The caller in that tree. He may read there.
+    pub visitor: Visitor,
+    /// The path in it.
+    pub path: String,
+    /// The path of the link, and where that leads itself.
+    link: (String, LeadsTo),
+}
+
+/// The link that stands at a path or above it: its own path, and where it leads.
+pub(crate) fn link_on(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: EntryPath<'_>,
+) -> Result<Option<(String, LeadsTo)>, RowsError> {
+    for name in std::iter::once(path.as_str()).chain(path.parents()) {
+        let is_directory = name.is_empty() || name.ends_with('/');
+        if is_directory && rows.get(&keys::entry(tenant, name.as_bytes()))?.is_some() {
+            // So is all above it.
+            return Ok(None);
+        }
+        let name = name.trim_end_matches('/');
+        if let Some(row) = entry_at(rows, tenant, name)? {
+            return Ok(row.leads_to().map(|to| (name.to_owned(), to.clone())));
+        }
+    }
+    Ok(None)
+}
+
+/// # Errors
+/// `is_link` where a path leads into another tree: what is there is removed and renamed by its own path alone.
+pub(crate) fn none_above(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<()> {
+    match link_on(rows, tenant, path)? {
+        Some((link, _)) => in_the_way(&link),
+        None => Ok(()),
+    }
+}
+
+/// Refuses what is not done by way of a link. A gateway that stores something follows it, and asks again at the place that it leads to.
+pub(crate) fn in_the_way<T>(link: &str) -> Applied<T> {
+    refuse(
+        ErrorCode::IsLink,
+        format!(
+            "{link:?} is a link to another tenant's files: remove or rename the link by that name, without a slash at its end, and the files by their \
+             own in the tree that it leads to"
+        ),
+    )
+}
+
+/// Follows the link in a path that no entry has which could be read. `None`: there is none in it.
+///
+/// # Errors
+/// `link_revoked` or `link_dangling`, to those whose tree it is. To its guests `not_found`, as of any tree that is not open to them.
+pub(crate) fn follow(
+    rows: &dyn Rows,
+    caller: Caller,
+    visitor: &Visitor,
+    path: EntryPath<'_>,
+) -> Applied<Option<Place>> {
+    let tenant = visitor.who.tenant;
+    let Some((at, to)) = link_on(&Tree::of(rows, tenant)?, tenant, path)? else { return Ok(None) };
+    let below = path.as_str().get(at.len()..).unwrap_or_default();
+    let below = below.strip_prefix('/').unwrap_or(below);
+    let is_directory = to.path.is_empty() || to.path.ends_with('/');
+    let real = if is_directory { format!("{}{below}", to.path) } else { to.path.clone() };
+    let entered = visit(rows, Caller { tree: Some(to.tenant), ..caller });
+    let entered = entered.and_then(|there| there.may_now(rows, Need::Read(&real)).map(|()| there));
+    let there = match entered {
+        Ok(there) => there,
+        Err(Refusal::Failure(refused)) => return closed(rows, visitor, (&at, &to), refused),
+        Err(error) => return Err(error),
+    };
+    if !is_directory && !below.is_empty() {
+        return refuse(ErrorCode::NotDirectory, format!("{at:?} is a link to a file, not to a directory"));
+    }
+    EntryPath::parse(&real)?;
+    Ok(Some(Place { visitor: there, path: real, link: (at, to) }))
+}
+
+/// What is told of a link that leads to nothing that the caller may see. That the very entry is gone which it was made for is told as well: who has the
+/// link was shown that. Of what has taken its place nothing is.
+fn closed<T>(rows: &dyn Rows, visitor: &Visitor, (at, to): (&str, &LeadsTo), refused: Failure) -> Applied<T> {
+    let is_closed = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);
+    if visitor.guest_of.is_some() || !is_closed {
+        return Err(refused.into());
+    }
+    let is_there = rows.get(&keys::tenant(to.tenant))?.is_some();
+    let there = entry_at(&Tree::of(rows, to.tenant)?, to.tenant, &to.path)?;
+    let is_of_space = is_space(rows, to.tenant)?;
+    match is_there && there.is_some_and(|there| there.id == to.entry) {
+        true if is_of_space => refuse(
+            ErrorCode::LinkRevoked,
+            format!(
+                "{at:?} leads into a shared namespace that is not open to your tenant any more: `hay rm` removes what is left of it here"
+            ),
+        ),
+        true => refuse(
+            ErrorCode::LinkRevoked,
+            format!("{at:?} is a link to what another tenant does not open to this token, or not any more"),
+        ),
+        false => dangling(at),
+    }
+}
+
+fn dangling<T>(link: &str) -> Applied<T> {
+    refuse(
+        ErrorCode::LinkDangling,
+        format!(
+            "{link:?} is a link to what is not there any more: its owner has removed, renamed or replaced it"
+        ),
+    )
+}
+
+impl Place {
+    /// Whose tree it lies in.
+    pub fn tenant(&self) -> TenantId {
+        self.visitor.who.tenant
+    }
+
+    /// What stands there. `tree`: that in which it lies.
+    ///
+    /// # Errors
+    /// `link_dangling`; `is_link` where there is another link; `not_found`, `is_directory`, `not_directory`.
+    pub fn entry(&self, tree: &Tree<'_>) -> Applied<EntryRow> {
+        let (tenant, path) = (self.tenant(), EntryPath::parse(&self.path)?);
+        if let Some(row) = entry_at(tree, tenant, &self.path)?.filter(|row| !row.is_link()) {
+            return Ok(row);
+        }
+        let (at, to) = &self.link;
+        if link_on(tree, tenant, path)?.is_some() {
+            return refuse(
+                ErrorCode::IsLink,
+                format!("{at:?} leads to another link here, and is followed once: read that where it stands"),
+            );
+        }
+        if entry_at(tree, tenant, &to.path)?.is_none() {
+            return dangling(at);
+        }
+        absent(tree, tenant, path)
+    }
+
+    /// Whether something may be stored there by way of a link in the tree of `home`. An administrator may store anywhere, and others put links into his
+    /// tenant's folders: they would choose by one what his programs write over. So he needs there what any key of his tenant does.
+    fn takes_from(&self, rows: &dyn Rows, home: TenantId) -> Applied<()> {
+        if !self.visitor.who.administrator {
+            // The command asks for it.
+            return Ok(());
+        }
+        let any_key = Visitor { guest_of: Some(home), ..self.visitor };
+        match any_key.may_now(rows, Need::Write(&self.path)) {
+            Err(Refusal::Failure(_)) => {
+                let (link, _) = &self.link;
+                let text = format!(
+                    "{link:?} is a link to what your tenant's keys may not change, and takes nothing from an administrator either: store by the path that it \
+                     leads to"
+                );
+                refuse(ErrorCode::IsLink, text)
+            }
+            answer => answer,
+        }
+    }
+
+    /// For those who go on with it.
+    ///
+    /// # Errors
+    /// When rows can't be read.
+    pub fn target(&self, rows: &dyn Rows) -> Result<LinkTarget, RowsError> {
+        target(rows, self.tenant(), &self.path)
+    }
+}
+
+fn target(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<LinkTarget, RowsError> {
+    Ok(LinkTarget { tenant, tenant_name: name_of(rows, tenant)?, path: path.to_owned() })
+}
+
+/// Where a link leads, for those who may know.
+pub(crate) fn target_of(rows: &dyn Rows, row: &EntryRow) -> Result<Option<LinkTarget>, RowsError> {
+    // A shared namespace stands for itself.
+    row.leads_to().filter(|_| !row.is_mount()).map(|to| target(rows, to.tenant, &to.path)).transpose()
+}
+
+/// The tree and the path at which something is to be stored whose path has a link in it. Nothing has to be there.
+///
+/// # Errors
+/// Those of [`follow`]; `not_found` where there is no link in it.
+pub fn place_of(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<(TenantId, String)> {
+    let visitor = visit(rows, caller)?;
+    visitor.may_now(rows, Need::Read(path))?;
+    // Who stores something in another's tree means that tree: its tenant does not choose where else it ends.
+    if authenticate(rows, &caller.token)?.tenant != visitor.who.tenant {
+        return refuse(ErrorCode::NotFound, "links in another tenant's tree are not stored through");
+    }
+    let asked = EntryPath::parse(path)?;
+    let Some(place) = follow(rows, caller, &visitor, asked)? else {
+        return refuse(ErrorCode::NotFound, format!("no link is in {path:?}"));
+    };
+    let (link, _) = &place.link;
+    let there = entry_at(&Tree::of(rows, visitor.who.tenant)?, visitor.who.tenant, link)?;
+    if there.is_some_and(|row| row.attributes.contains(&Attribute::ForReading)) {
+        let text = format!(
+            "{link:?} is a link for reading alone, as a user has made it who does not manage the tenant: store by the path that it leads to, or have it \
+             made anew with a key of the tenant"
+        );
+        return refuse(ErrorCode::IsLink, text);
+    }
+    place.takes_from(rows, visitor.who.tenant)?;
+    // Of the kind that is wanted, whatever is there: that is for the command to say.
+    let name = place.path.trim_end_matches('/');
+    let slash = if asked.is_directory() && !name.is_empty() { "/" } else { "" };
+    Ok((place.tenant(), format!("{name}{slash}")))
+}

@@ -1,0 +1,128 @@
+//! Whoever follows a tree by its feed alone, and has to have the same tree at every moment.
+
+use super::*;
+use crate::apply::Refusal;
+use crate::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, changes};
+
+/// What is known of an entry: its id, and of a file its content.
+type Known = (EntryId, Option<FileSummary>);
+
+/// A tree as it was at some place of the feed.
+#[derive(Clone)]
+pub struct Follower {
+    token: TokenHash,
+    tree: BTreeMap<String, Known>,
+    at: ChangeCursor,
+}
+
+/// The tree as it stands in the rows.
+fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, Known> {
+    let query = ListQuery { recursive: true, limit: 10_000, ..ListQuery::default() };
+    let (entries, more) = query::list(rows, token, &query).unwrap();
+    assert!(!more, "a tree of these tests fits a page");
+    let file = |size| move |hash| FileSummary { hash, size };
+    entries.into_iter().map(|e| (e.path, (e.id, e.content_hash.map(file(e.size))))).collect()
+}
+
+pub fn page(
+    rows: &dyn Rows,
+    token: &TokenHash,
+    since: Since,
+    prefix: &str,
+    limit: usize,
+) -> Result<ChangesPage, ErrorCode> {
+    let wanted = ChangesQuery { since, prefix: prefix.to_owned(), limit };
+    match changes(rows, token, &wanted) {
+        Ok(page) => Ok(page),
+        Err(Refusal::Failure(failure)) => Err(failure.code),
+        Err(Refusal::Rows(error)) => panic!("{error}"),
+    }
+}
+
+impl Follower {
+    /// Lists the tree, and follows it from then on.
+    pub fn begin(engine: &dyn Engine, token: TokenHash) -> Self {
+        view(engine, |rows| {
+            let now = page(rows, &token, Since::Now, "", 1).unwrap();
+            assert!(now.changes.is_empty() && !now.more);
+            Self { token, tree: tree(rows, &token), at: now.next }
+        })
+    }
+
+    /// Goes on to the newest change, in pages of `limit`.
+    ///
+    /// # Errors
+    /// `changes_gone` where it was away for too long.
+    pub fn catch_up(&mut self, engine: &dyn Engine, limit: usize) -> Result<(), ErrorCode> {
+        loop {
+            let since = Since::Cursor(self.at);
+            let page = view(engine, |rows| page(rows, &self.token, since, "", limit))?;
+            assert!(page.changes.len() == limit || !page.more);
+            for told in &page.changes {
+                self.apply(&told.row.change);
+            }
+            let last = page.changes.last().map_or(self.at, |told| told.cursor);
+            assert_eq!(page.next, last, "nothing is passed over where all is wanted");
+            self.at = page.next;
+            if !page.more {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether it has the tree as it is.
+    pub fn check(&self, engine: &dyn Engine) {
+        let now = view(engine, |rows| tree(rows, &self.token));
+        assert_eq!(self.tree, now, "what the feed tells, and what is there");
+    }
+
+    fn apply(&mut self, change: &TreeChange) {
+        let is_below =
+            |path: &str, gone: &str| path == gone || (gone.ends_with('/') && path.starts_with(gone));
+        match change {
+            TreeChange::Put { id, path, created, file } => {
+                let before = self.tree.insert(path.clone(), (*id, Some(*file)));
+                assert_eq!(before.map(|(id, _)| id), (!created).then_some(*id), "{change:?}");
+            }
+            TreeChange::Made { id, path }
+            | TreeChange::Linked { id, path }
+            | TreeChange::Mounted { id, path } => {
+                assert_eq!(self.tree.insert(path.clone(), (*id, None)), None, "{change:?}");
+            }
+            TreeChange::Removed { id, path } => {
+                assert_eq!(self.tree.get(path).map(|(id, _)| id), Some(id), "{change:?}");
+                self.tree.retain(|there, _| !is_below(there, path));
+            }
+            TreeChange::Renamed { id, from, path, file } => {
+                assert_eq!(self.tree.get(from), Some(&(*id, *file)), "{change:?}");
+                self.tree.remove(path);
+                let (moved, stays): (BTreeMap<_, _>, BTreeMap<_, _>) =
+                    std::mem::take(&mut self.tree).into_iter().partition(|(there, _)| is_below(there, from));
+                self.tree = stays;
+                self.tree
+                    .extend(moved.into_iter().map(|(old, known)| (path.clone() + &old[from.len()..], known)));
+            }
+        }
+    }
+}
+
+/// Checks that every feed is whole, and that the rest will be forgotten in its time.
+pub fn audit_feeds(all: &MemoryRows) {
+    let mut kept: BTreeMap<TenantId, Vec<(u64, u64)>> = BTreeMap::new();
+    for (key, row) in rows_of::<ChangeRow>(all, Family::Change) {
+        kept.entry(tenant_in(&key)).or_default().push((keys::change_number(&key).unwrap(), row.ms));
+    }
+    let mut queued: Vec<Vec<u8>> = Vec::new();
+    for (key, feed) in rows_of::<FeedRow>(all, Family::Feed) {
+        let tenant = tenant_in(&key);
+        let changes = kept.remove(&tenant).unwrap_or_default();
+        let numbers: Vec<u64> = changes.iter().map(|(number, _)| *number).collect();
+        assert_eq!(numbers, (feed.gone + 1..=feed.last).collect::<Vec<_>>(), "changes of {tenant}");
+        queued.extend(changes.first().map(|(_, ms)| keys::change_expiry(*ms, tenant)));
+    }
+    assert!(kept.is_empty(), "changes without a feed: {kept:?}");
+    queued.sort();
+    let found: Vec<Vec<u8>> =
+        rows_of::<Mark>(all, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();
+    assert_eq!(found, queued, "feeds by their oldest change");
+}

@@ -1,0 +1,896 @@
+//! Random histories, every answer of which a simple reference predicts.
+
+use super::follower::Follower;
+use super::*;
+use crate::limits::DRAIN_BATCH_MAX;
+use crate::moves::pending;
+
+/// The reference: maps, and rules written a second time.
+#[derive(Default, Clone)]
+struct Reference {
+    files: BTreeMap<String, Vec<Chunk>>,
+    directories: BTreeSet<String>,
+    /// What else holds contents: unpublished uploads, and what waits to be drained.
+    unpublished: BTreeMap<ManifestId, Vec<Chunk>>,
+    manifest_of: BTreeMap<String, ManifestId>,
+    draining: Vec<Chunk>,
+    /// Renames whose rows are still being carried over: the old name and the new.
+    under_way: Vec<(String, String)>,
+    quota: Quota,
+    /// The copy that is used of each content that is owned, and whether it was reported damaged.
+    copies: BTreeMap<ContentHash, (CopyId, bool)>,
+    /// Copies that nothing can newly rely on: damaged or condemned.
+    unusable: BTreeSet<CopyId>,
+    /// Copies that came with their bytes and were not packed, and how many bytes. Some are used no more.
+    staged: BTreeMap<CopyId, u64>,
+}
+
+type Predicted = Result<(), ErrorCode>;
+
+impl Reference {
+    fn owned(&self) -> BTreeMap<ContentHash, u64> {
+        let mut owned = BTreeMap::new();
+        // A list that several files have is one.
+        let mut seen = BTreeSet::new();
+        let is_first = |path: &String| self.manifest_of.get(path).is_none_or(|id| seen.insert(*id));
+        let files: Vec<_> = self.files.keys().map(is_first).zip(self.files.values()).collect();
+        let files = files.into_iter().filter_map(|(is_first, chunks)| is_first.then_some(chunks));
+        let lists = files.chain(self.unpublished.values()).chain([&self.draining]);
+        lists.flatten().for_each(|chunk| *owned.entry(chunk.hash).or_default() += 1);
+        owned
+    }
+
+    /// Whether a chunk can be counted on; notes which copy is used from now on.
+    fn hold(&mut self, wanted: &ChunkRef) -> Predicted {
+        match (self.copies.get(&wanted.chunk.hash), wanted.new_copy) {
+            (Some((_, false)), _) => Ok(()),
+            (Some((_, true)) | None, Some(new)) if self.unusable.contains(&new.id) => {
+                Err(ErrorCode::CopyGone)
+            }
+            (Some((_, true)) | None, Some(new)) => {
+                self.copies.insert(wanted.chunk.hash, (new.id, false));
+                Ok(())
+            }
+            (Some((_, true)) | None, None) => Err(ErrorCode::CopyGone),
+        }
+    }
+
+    fn put_staged(&mut self, put: &PutStaged) -> Predicted {
+        let NewContent::Chunk(ChunkRef { chunk, .. }) = put.file.content else { panic!("{put:?}") };
+        let is_owned = self.copies.get(&chunk.hash).is_some_and(|(_, damaged)| !damaged);
+        let used = self.copies.values().filter_map(|(copy, _)| self.staged.get(copy));
+        let bytes = u64::from(put.data.length());
+        let fits = used.sum::<u64>() + bytes <= put.staged_bytes_max;
+        let new_copy = (!is_owned && fits).then(|| Copy { id: put.copy, ..copy(0) });
+        self.staged.extend(new_copy.map(|copy| (copy.id, bytes)));
+        let content = NewContent::Chunk(ChunkRef { chunk, new_copy });
+        self.put(&PutFile { content, ..put.file.clone() })
+    }
+
+    /// Forgets the copies of what nothing counts on any more.
+    fn forget(&mut self) {
+        let owned = self.owned();
+        self.copies.retain(|hash, _| owned.contains_key(hash));
+    }
+
+    fn parents(path: &str) -> Vec<String> {
+        let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
+        (1..parts.len()).map(|n| parts[..n].join("/") + "/").collect()
+    }
+
+    fn file_above(&self, path: &str) -> bool {
+        Self::parents(path).iter().any(|p| self.files.contains_key(p.trim_end_matches('/')))
+    }
+
+    fn condition_holds(&self, condition: &Condition, path: &str) -> bool {
+        let there = self.files.contains_key(path) || self.directories.contains(path);
+        let hash = self.files.get(path).map(|chunks| content_hash(chunks));
+        let one_of = |list: &[ContentHash]| hash.is_some_and(|h| list.contains(&h));
+        let must = condition.if_match_any || !condition.if_match.is_empty();
+        let matched = there && (condition.if_match_any || one_of(&condition.if_match));
+        let unmatched = one_of(&condition.if_none_match) || (condition.if_none_match_any && there);
+        (!must || matched) && !unmatched
+    }
+
+    fn put(&mut self, put: &PutFile) -> Predicted {
+        let path = &put.path;
+        if !self.files.contains_key(path) {
+            self.name_is_free(path)?;
+        }
+        if self.file_above(path) {
+            return Err(ErrorCode::NotDirectory);
+        }
+        if self.directories.contains(&format!("{path}/")) {
+            return Err(ErrorCode::IsDirectory);
+        }
+        if !self.condition_holds(&put.condition, path) {
+            return Err(ErrorCode::PreconditionFailed);
+        }
+        let (chunks, manifest) = match &put.content {
+            NewContent::Empty => (Vec::new(), None),
+            NewContent::Chunk(wanted) => {
+                self.hold(wanted)?;
+                (vec![wanted.chunk], None)
+            }
+            NewContent::Manifest { id, .. } => {
+                let other = self.manifest_of.iter().find(|(_, other)| *other == id);
+                match self.unpublished.remove(id).or_else(|| self.files.get(other?.0).cloned()) {
+                    Some(chunks) => (chunks, Some(*id)),
+                    None => return Err(ErrorCode::CopyGone),
+                }
+            }
+        };
+        self.directories.extend(Self::parents(path));
+        let old = (self.files.insert(path.clone(), chunks), self.manifest_of.remove(path));
+        self.manifest_of.extend(manifest.map(|id| (path.clone(), id)));
+        self.drop_content(old);
+        Ok(())
+    }
+
+    fn remove_file(&mut self, path: &str) {
+        let old = (self.files.remove(path), self.manifest_of.remove(path));
+        self.drop_content(old);
+    }
+
+    /// The last file that has a list gives it up.
+    fn drop_content(&mut self, (chunks, manifest): (Option<Vec<Chunk>>, Option<ManifestId>)) {
+        if manifest.is_some_and(|id| self.manifest_of.values().all(|other| *other != id)) {
+            self.draining.extend(chunks.unwrap_or_default());
+        }
+    }
+
+    fn make_directory(&mut self, make: &MakeDirectory) -> Predicted {
+        let path = &make.path;
+        if self.directories.contains(path) {
+            return if make.exist_ok { Ok(()) } else { Err(ErrorCode::IsDirectory) };
+        }
+        self.name_is_free(path)?;
+        if self.file_above(path) || self.files.contains_key(path.trim_end_matches('/')) {
+            return Err(ErrorCode::NotDirectory);
+        }
+        self.directories.extend(Self::parents(path));
+        self.directories.insert(path.clone());
+        Ok(())
+    }
+
+    fn delete(&mut self, delete: &Delete) -> Predicted {
+        let path = &delete.path;
+        let there = self.files.contains_key(path) || self.directories.contains(path);
+        if !there && path.ends_with('/') && self.files.contains_key(path.trim_end_matches('/')) {
+            return Err(ErrorCode::NotDirectory);
+        }
+        if !there && self.directories.contains(&format!("{path}/")) {
+            return Err(ErrorCode::IsDirectory);
+        }
+        if !self.condition_holds(&delete.condition, path) {
+            return Err(ErrorCode::PreconditionFailed);
+        }
+        if !there {
+            return Err(ErrorCode::NotFound);
+        }
+        if !path.ends_with('/') {
+            self.remove_file(path);
+            return Ok(());
+        }
+        let below: Vec<String> =
+            self.files.keys().filter(|p| p.starts_with(path.as_str())).cloned().collect();
+        let inside =
+            self.directories.iter().filter(|p| p.starts_with(path.as_str())).count() - 1 + below.len();
+        if inside > 0 && !delete.recursive {
+            return Err(ErrorCode::DirectoryNotEmpty);
+        }
+        below.iter().for_each(|file| self.remove_file(file));
+        self.directories.retain(|p| !p.starts_with(path.as_str()));
+        Ok(())
+    }
+
+    /// Whether something may be made at a path.
+    fn name_is_free(&self, path: &str) -> Predicted {
+        let taken = self.under_way.iter().any(|(old, _)| path.starts_with(old.as_str()));
+        if taken { Err(ErrorCode::Overloaded) } else { Ok(()) }
+    }
+
+    fn below(&self, directory: &str) -> usize {
+        let files = self.files.keys().chain(&self.directories);
+        files.filter(|path| path.starts_with(directory) && *path != directory).count()
+    }
+
+    fn rename(&mut self, rename: &Rename) -> Predicted {
+        let (from, to) = (&rename.from, &rename.to);
+        let there = |path: &String| self.files.contains_key(path) || self.directories.contains(path);
+        let other_kind = |path: &String| match path.strip_suffix('/') {
+            Some(file) if self.files.contains_key(file) => Err(ErrorCode::NotDirectory),
+            None if self.directories.contains(&format!("{path}/")) => Err(ErrorCode::IsDirectory),
+            _ => Ok(()),
+        };
+        if !there(from) {
+            other_kind(from)?;
+        }
+        if !self.condition_holds(&rename.condition, from) {
+            return Err(ErrorCode::PreconditionFailed);
+        }
+        if !there(from) {
+            return Err(ErrorCode::NotFound);
+        }
+        let into_itself = from.ends_with('/') && to.starts_with(from.as_str());
+        if from.ends_with('/') != to.ends_with('/') || from == to || into_itself {
+            return Err(ErrorCode::InvalidArgument);
+        }
+        self.name_is_free(to)?;
+        if to.ends_with('/') && self.under_way.iter().any(|(old, _)| old.starts_with(to.as_str())) {
+            return Err(ErrorCode::Overloaded);
+        }
+        if there(to) {
+            if to.ends_with('/') && self.below(to) > 0 {
+                return Err(ErrorCode::DirectoryNotEmpty);
+            }
+            if !rename.replace {
+                return Err(ErrorCode::AlreadyExists);
+            }
+        } else {
+            other_kind(to)?;
+        }
+        if self.file_above(to) {
+            return Err(ErrorCode::NotDirectory);
+        }
+        if from.ends_with('/') && 1 + self.below(from) > rename.at_once as usize {
+            let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
+            let touches = |name: &String| [from, to].iter().any(|other| overlap(name, other));
+            if self.under_way.iter().any(|(old, new)| touches(old) || touches(new)) {
+                return Err(ErrorCode::Overloaded);
+            }
+            self.under_way.push((from.clone(), to.clone()));
+        }
+        self.remove_file(to);
+        self.directories.extend(Self::parents(to));
+        let new_name = |path: &String| match path.strip_prefix(from.as_str()) {
+            Some(below) if from.ends_with('/') || below.is_empty() => format!("{to}{below}"),
+            _ => path.clone(),
+        };
+        self.files = std::mem::take(&mut self.files).into_iter().map(|(p, c)| (new_name(&p), c)).collect();
+        self.manifest_of =
+            std::mem::take(&mut self.manifest_of).into_iter().map(|(p, m)| (new_name(&p), m)).collect();
+        self.directories = self.directories.iter().map(new_name).collect();
+        Ok(())
+    }
+
+    /// Bytes, and files and directories, that count.
+    fn usage(&self) -> (u64, u64) {
+        let stored = self.files.values().chain(self.unpublished.values()).flatten();
+        let objects = self.files.len() + self.directories.len();
+        (stored.map(|chunk| u64::from(chunk.size)).sum(), objects as u64)
+    }
+
+    fn client(&mut self, action: &Action) -> Predicted {
+        let (before, (bytes, objects)) = (self.clone(), self.usage());
+        self.act(action)?;
+        let (more_bytes, more_objects) = self.usage();
+        let beyond = |max: Option<u64>, before, after| max.is_some_and(|max| after > max && after > before);
+        if beyond(self.quota.hard_bytes, bytes, more_bytes)
+            || beyond(self.quota.hard_objects, objects, more_objects)
+        {
+            *self = before;
+            return Err(ErrorCode::QuotaExceeded);
+        }
+        Ok(())
+    }
+
+    fn act(&mut self, action: &Action) -> Predicted {
+        match action {
+            Action::PutFile(put) | Action::Compose(Compose { file: put, .. }) => self.put(put),
+            Action::PutStaged(put) => self.put_staged(put),
+            Action::MakeDirectory(make) => self.make_directory(make),
+            Action::Delete(delete) | Action::DeleteRest(_, delete) => self.delete(delete),
+            Action::AddReferences(add) => {
+                let before = self.copies.clone();
+                let held = add.chunks.iter().try_for_each(|wanted| self.hold(wanted));
+                if held.is_err() {
+                    self.copies = before;
+                }
+                held?;
+                let chunks = add.chunks.iter().map(|c| c.chunk);
+                self.unpublished.entry(add.manifest).or_default().extend(chunks);
+                Ok(())
+            }
+            Action::AbandonManifest { manifest } => {
+                self.draining.extend(self.unpublished.remove(manifest).unwrap_or_default());
+                Ok(())
+            }
+            Action::ReportDamaged { hash, copy } => {
+                if let Some((_, damaged)) = self.copies.get_mut(hash).filter(|(used, _)| used == copy) {
+                    *damaged = true;
+                    self.unusable.insert(*copy);
+                }
+                Ok(())
+            }
+            Action::Rename(rename) => self.rename(rename),
+            Action::Administer(Administer { change: Change::SetQuota { quota, .. }, .. }) => {
+                self.quota = *quota;
+                Ok(())
+            }
+            Action::Administer(_)
+            | Action::Permit(_)
+            | Action::Sharing(_)
+            | Action::Upload(_)
+            | Action::Discard(_) => panic!("a history is one tenant's, and of whole files"),
+        }
+    }
+
+    /// All entries as a listing of the root shows them.
+    fn listing(&self) -> Vec<(String, u64)> {
+        let size = |chunks: &Vec<Chunk>| chunks.iter().map(|c| u64::from(c.size)).sum();
+        let mut all: Vec<(String, u64)> = self.files.iter().map(|(p, c)| (p.clone(), size(c))).collect();
+        all.extend(self.directories.iter().map(|p| (p.clone(), 0)));
+        all.sort();
+        all
+    }
+}
+
+/// One random history. Every answer is predicted by the reference; rows are audited as it goes on.
+pub struct History<'e> {
+    engine: &'e mut dyn Engine,
+    reference: Reference,
+    rng: StdRng,
+    session: SessionId,
+    sequence: u64,
+    wall_ms: u64,
+    /// Commands that took effect, with their answers.
+    done: Vec<(ClientCommand, Answer)>,
+    /// Puts that were refused with what had been stored for them, and how. Where that is final they are refused again; others may come with the same copies as
+    /// long as their session lives, and be taken.
+    refused: Vec<(ClientCommand, ErrorCode)>,
+    /// Copies that another command named than the one that brought them.
+    named_again: BTreeSet<CopyId>,
+    /// Copies whose needles were deleted.
+    deleted: BTreeSet<CopyId>,
+    /// Those who follow the tree, some of them from time to time.
+    followers: Vec<Follower>,
+    /// Backups that are kept, and the copies that were used when they were begun.
+    backups: BTreeMap<BackupId, BTreeSet<CopyId>>,
+    /// Needles that the packer has stored, and said nothing of yet.
+    packed: Vec<Packed>,
+}
+
+impl<'e> History<'e> {
+    pub fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
+        let session = SessionId::from_random(9);
+        let open = Proposal { wall_ms: START_MS, op: Op::OpenSessions { sessions: vec![session] } };
+        let agree = Proposal { wall_ms: START_MS, op: Op::AgreeOn { version: STATE_VERSION } };
+        let replies = engine.apply(&[bootstrap(), open, agree]);
+        assert!(matches!(replies[1], Reply::Sessions(Ok(_))));
+        let followers = vec![Follower::begin(engine, TOKEN)];
+        Self {
+            followers,
+            engine,
+            reference: Reference::default(),
+            rng: StdRng::seed_from_u64(seed),
+            session,
+            sequence: 0,
+            wall_ms: START_MS,
+            done: Vec::new(),
+            refused: Vec::new(),
+            named_again: BTreeSet::new(),
+            deleted: BTreeSet::new(),
+            backups: BTreeMap::new(),
+            packed: Vec::new(),
+        }
+    }
+
+    fn path(&mut self, directory: bool) -> String {
+        let depth = self.rng.random_range(1..=3);
+        let names = ["a", "b", "a-", "a0"];
+        let parts: Vec<&str> = (0..depth).map(|_| names[self.rng.random_range(0..names.len())]).collect();
+        parts.join("/") + if directory { "/" } else { "" }
+    }
+
+    fn condition(&mut self) -> Condition {
+        let hashes = |rng: &mut StdRng| vec![chunk(rng.random_range(0..5)).hash];
+        let mut condition = Condition::default();
+        match self.rng.random_range(0..8) {
+            0 => condition.if_match_any = true,
+            1 => condition.if_none_match_any = true,
+            2 => condition.if_match = hashes(&mut self.rng),
+            3 => condition.if_none_match = hashes(&mut self.rng),
+            _ => {}
+        }
+        condition
+    }
+
+    fn chunk_ref(&mut self, copies: bool) -> ChunkRef {
+        let (id, chunk) = (self.rng.random::<u128>(), chunk(self.rng.random_range(0..5)));
+        let again = if self.rng.random_range(0..4) == 0 { self.known_copy(&chunk.hash) } else { None };
+        ChunkRef { chunk, new_copy: copies.then(|| again.unwrap_or_else(|| copy(id))) }
+    }
+
+    /// A copy that was named before, in whatever state it is: by naming it again a reference may come back to it.
+    ///
+    /// But none with which a refused put may come again, and no put comes again with this one. The id of a copy is drawn when its needle is stored, for one
+    /// upload, which names it in one command at a time. So nobody else can have used it between the two tries and let go of it: it is there as long as its
+    /// session, in which alone the put can come.
+    fn known_copy(&mut self, hash: &ContentHash) -> Option<Copy> {
+        let all = dump(self.engine);
+        let of_hash = keys::copy(hash, CopyId::from_random(0))[..33].to_vec();
+        let rows: Vec<&Vec<u8>> = all.range(keys::under(of_hash)).map(|(_, row)| row).collect();
+        let row = rows.get(self.rng.random_range(0..rows.len().max(1)))?;
+        let copy = CopyRow::decode(row).unwrap().copy;
+        // What is staged can't be named.
+        let is_stored = matches!(copy.location, Location::Volume { .. });
+        let brings = |command: &ClientCommand| {
+            command.action.chunks().iter().any(|chunk| chunk.new_copy.is_some_and(|new| new.id == copy.id))
+        };
+        let may_come =
+            self.refused.iter().any(|(put, code)| code.remedy() != Remedy::FixRequest && brings(put));
+        if !is_stored || may_come {
+            return None;
+        }
+        self.named_again.insert(copy.id);
+        Some(Copy { state: CopyState::Live, ..copy })
+    }
+
+    fn action(&mut self) -> Action {
+        match self.rng.random_range(0..18) {
+            0..6 => {
+                let copies = self.rng.random_range(0..3) > 0;
+                let content = match self.rng.random_range(0..8) {
+                    0 => NewContent::Empty,
+                    1..3 if !self.reference.unpublished.is_empty() => {
+                        let (id, chunks) = self.reference.unpublished.first_key_value().unwrap();
+                        NewContent::Manifest {
+                            id: *id,
+                            root: content_hash(chunks),
+                            chunk_count: chunks.len() as u32,
+                            size: chunks.iter().map(|c| u64::from(c.size)).sum(),
+                        }
+                    }
+                    _ => NewContent::Chunk(self.chunk_ref(copies)),
+                };
+                let (path, condition) = (self.path(false), self.condition());
+                let entry_id = EntryId::from_random(self.rng.random());
+                let directory_seed = self.rng.random();
+                let file = PutFile { condition, entry_id, directory_seed, ..put(&path, content) };
+                match content {
+                    NewContent::Chunk(ChunkRef { chunk, .. }) if self.rng.random() => {
+                        Action::PutStaged(PutStaged {
+                            file: PutFile {
+                                content: NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
+                                ..file
+                            },
+                            copy: CopyId::from_random(self.rng.random()),
+                            codec: Codec::PLAIN,
+                            data: data(chunk),
+                            staged_bytes_max: self.rng.random_range(0..400),
+                        })
+                    }
+                    _ => Action::PutFile(file),
+                }
+            }
+            6 => Action::MakeDirectory(MakeDirectory {
+                path: self.path(true),
+                entry_id: EntryId::from_random(self.rng.random()),
+                directory_seed: self.rng.random(),
+                exist_ok: self.rng.random(),
+                idempotency: None,
+            }),
+            7 => {
+                let (manifest, had) = match self.reference.unpublished.first_key_value() {
+                    Some((id, chunks)) if self.rng.random() => (*id, chunks.clone()),
+                    _ => (ManifestId::from_random(self.rng.random()), Vec::new()),
+                };
+                let count = self.rng.random_range(1..5);
+                Action::AddReferences(AddReferences {
+                    manifest,
+                    first_number: had.len() as u32,
+                    first_offset: had.iter().map(|c| u64::from(c.size)).sum(),
+                    chunks: (0..count).map(|_| self.chunk_ref(true)).collect(),
+                })
+            }
+            8 => Action::AbandonManifest {
+                manifest: match self.reference.unpublished.first_key_value() {
+                    Some((id, _)) if self.rng.random_range(0..3) == 0 => *id,
+                    _ => ManifestId::from_random(self.rng.random()),
+                },
+            },
+            17 => {
+                let quota = Quota {
+                    hard_bytes: self.rng.random::<bool>().then(|| self.rng.random_range(0..3_000)),
+                    hard_objects: self.rng.random::<bool>().then(|| self.rng.random_range(0..20)),
+                    ..Quota::default()
+                };
+                let change = Change::SetQuota { tenant: tenant(), quota };
+                Action::Administer(Administer { change, idempotency: None })
+            }
+            14.. => {
+                let (directory, same) = (self.rng.random(), self.rng.random_range(0..9) > 0);
+                Action::Rename(Rename {
+                    from: self.path(directory),
+                    to: self.path(directory == same),
+                    replace: self.rng.random(),
+                    condition: self.condition(),
+                    directory_seed: self.rng.random(),
+                    at_once: self.rng.random_range(1..5),
+                    idempotency: None,
+                })
+            }
+            12.. => {
+                let hash = chunk(self.rng.random_range(0..5)).hash;
+                let used = self.reference.copies.get(&hash).map(|(copy, _)| *copy);
+                let other = CopyId::from_random(self.rng.random());
+                let copy = used.filter(|_| self.rng.random_range(0..4) > 0).unwrap_or(other);
+                Action::ReportDamaged { hash, copy }
+            }
+            _ => {
+                let directory = self.rng.random();
+                Action::Delete(Delete {
+                    path: self.path(directory),
+                    condition: self.condition(),
+                    recursive: self.rng.random_range(0..3) == 0,
+                    idempotency: None,
+                })
+            }
+        }
+    }
+
+    /// A batch of commands, some of them sent before.
+    fn batch(&mut self) {
+        let mut proposals = Vec::new();
+        let mut expected = Vec::new();
+        for _ in 0..self.rng.random_range(1..7) {
+            self.wall_ms += self.rng.random_range(0..50);
+            if !self.done.is_empty() && self.rng.random_range(0..6) == 0 {
+                let (command, answer) = self.done[self.rng.random_range(0..self.done.len())].clone();
+                proposals.push(Proposal { wall_ms: self.wall_ms, op: Op::Client(command) });
+                expected.push((None, Some(answer)));
+                continue;
+            }
+            let again = if self.rng.random_range(0..8) == 0 { self.refused.pop() } else { None };
+            if let Some((command, code)) = &again
+                && code.remedy() == Remedy::FixRequest
+            {
+                proposals.push(Proposal { wall_ms: self.wall_ms, op: Op::Client(command.clone()) });
+                expected.push((Some(Err(*code)), None));
+                continue;
+            }
+            self.sequence += 1;
+            let action = again.map_or_else(|| self.action(), |(command, _)| command.action);
+            let predicted = self.reference.client(&action);
+            self.reference.forget();
+            let command =
+                ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
+            if let (Err(code), Action::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })) =
+                (&predicted, &command.action)
+                && let Some(new) = chunk.new_copy
+                // See [`History::known_copy`].
+                && (code.remedy() == Remedy::FixRequest || !self.named_again.contains(&new.id))
+            {
+                self.refused.push((command.clone(), *code));
+            }
+            proposals.push(Proposal { wall_ms: self.wall_ms, op: Op::Client(command) });
+            expected.push((Some(predicted), None));
+        }
+        let replies = self.engine.apply(&proposals);
+        for ((proposal, reply), (predicted, kept)) in proposals.iter().zip(replies).zip(expected) {
+            let Reply::Client(result) = reply else { panic!("{reply:?}") };
+            if let Some(kept) = kept {
+                assert_eq!(result, Ok(kept), "a repeated command: {proposal:?}");
+                continue;
+            }
+            let got = result.as_ref().map(|_| ()).map_err(|f| f.code);
+            assert_eq!(got, predicted.unwrap(), "{proposal:?} gave {result:?}");
+            if let (Ok(answer), Op::Client(command)) = (result, &proposal.op) {
+                self.done.push((command.clone(), answer));
+            }
+        }
+    }
+
+    /// A file is copied, or one that was changed since somebody looked at it.
+    fn copy(&mut self) {
+        let paths: Vec<String> = self.reference.files.keys().cloned().collect();
+        let Some(from) = paths.get(self.rng.random_range(0..paths.len().max(1))) else { return };
+        let is_stale = self.rng.random_range(0..6) == 0;
+        let file = PutFile {
+            condition: self.condition(),
+            entry_id: EntryId::from_random(self.rng.random()),
+            directory_seed: self.rng.random(),
+            ..put(&self.path(false), NewContent::Empty)
+        };
+        let mut compose = view(self.engine, |rows| composed::copy_of(rows, TOKEN, from, file.clone()));
+        if is_stale {
+            compose.of[0].entry = file.entry_id;
+        }
+        let action = Action::Compose(compose);
+        let predicted = if is_stale { Err(ErrorCode::SourceChanged) } else { self.reference.client(&action) };
+        self.alone(action, predicted);
+    }
+
+    /// Somebody goes on with removing a directory, which another may have taken the place of.
+    fn delete_rest(&mut self) {
+        let path = self.path(true);
+        let there =
+            view(self.engine, |rows| query::resolve(rows, &TOKEN, &path, WantedChunks::default()).ok());
+        let same = there.map(|(entry, _)| entry.id).filter(|_| self.rng.random_range(0..4) > 0);
+        let begun = same.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
+        let delete = Delete { path, condition: self.condition(), recursive: true, idempotency: None };
+        let action = Action::DeleteRest(begun, delete);
+        let predicted = if same.is_some() { self.reference.client(&action) } else { Ok(()) };
+        self.alone(action, predicted);
+    }
+
+    /// One command by itself.
+    fn alone(&mut self, action: Action, predicted: Predicted) {
+        self.reference.forget();
+        self.sequence += 1;
+        let command = ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
+        let op = Op::Client(command.clone());
+        let reply = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0);
+        let Reply::Client(result) = reply else { panic!("{reply:?}") };
+        assert_eq!(result.as_ref().map(|_| ()).map_err(|f| f.code), predicted, "{command:?}: {result:?}");
+        self.done.extend(result.ok().map(|answer| (command, answer)));
+    }
+
+    fn sweep(&mut self) {
+        let op = match self.rng.random_range(0..7) {
+            0 => Op::Tick,
+            1 => Op::Expire,
+            // Of all that is older than a moment, some.
+            6 => Op::ForgetChanges {
+                kept_ms: self.rng.random_range(0..400),
+                max: self.rng.random_range(1..30),
+            },
+            2 | 3 => Op::Drain,
+            _ => Op::Carry { tenant: tenant(), entries: self.rng.random_range(1..4) },
+        };
+        if op == Op::Drain {
+            self.reference.draining.clear();
+            self.reference.forget();
+        }
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
+        let under_way = view(self.engine, |rows| pending(rows, tenant()).unwrap());
+        self.reference.under_way = under_way.moves.into_iter().map(|m| (m.from, m.to)).collect();
+    }
+
+    /// What the collector does, which may be cut off between any two steps, and do each of them twice.
+    fn collect(&mut self) {
+        let grace_ms = self.rng.random_range(0..200);
+        let steps = self.rng.random_range(1..4);
+        let mut cut = |of: u32| self.rng.random_range(0..of) == 0;
+        let condemn = Op::Condemn { grace_ms, max: 3 };
+        for _ in 0..steps {
+            self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: condemn.clone() }]);
+        }
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Unpin { max: 2 } }]);
+        let mut from = collect::Cursor::start();
+        while let Some((copies, next)) =
+            view(self.engine, |rows| collect::condemned(rows, &from, 2).unwrap()).filter(|_| !cut(6))
+        {
+            from = next;
+            self.deleted.extend(copies.iter().map(|copy| copy.copy));
+            if cut(4) {
+                break;
+            }
+            let op = Op::Forget { copies };
+            let forget = Proposal { wall_ms: self.wall_ms, op };
+            let times = 1 + usize::from(cut(3));
+            self.engine.apply(&vec![forget; times]);
+        }
+        let missing = self.backups.values().flatten().find(|copy| self.deleted.contains(copy));
+        assert_eq!(missing, None, "a copy has no needle any more that a backup refers to");
+        let rows = rows_of::<CopyRow>(&dump(self.engine), Family::Copy);
+        let unusable = rows.into_iter().filter(|(_, row)| row.copy.state != CopyState::Live);
+        self.reference.unusable = unusable.map(|(_, row)| row.copy.id).collect();
+    }
+
+    /// What the packer does: it stores some of the oldest, and says so then or much later, once or twice.
+    fn pack(&mut self) {
+        let from = self.rng.random_range(0..3);
+        for (number, row) in view(self.engine, |rows| staging::oldest(rows, from, 3, 120).unwrap()) {
+            let copy = Copy { id: row.copy, ..copy(self.rng.random()) };
+            let spare = CopyId::from_random(self.rng.random());
+            self.packed.push(Packed { hash: row.hash, number, copy, spare });
+        }
+        let packed: Vec<Packed> = self.packed.drain(..self.rng.random_range(0..=self.packed.len())).collect();
+        self.reference.staged.retain(|copy, _| packed.iter().all(|packed| packed.copy.id != *copy));
+        let proposal = Proposal { wall_ms: self.wall_ms, op: Op::Pack { packed } };
+        let times = self.rng.random_range(1..3);
+        self.engine.apply(&vec![proposal; times]);
+    }
+
+    /// Begins a backup, or releases one.
+    fn back_up(&mut self) {
+        let released = if self.rng.random() { self.backups.pop_first() } else { None };
+        let op = match released {
+            Some((id, _)) => Op::ReleaseBackup { id },
+            None => {
+                let id = BackupId::from_random(self.rng.random());
+                self.backups.insert(id, self.reference.copies.values().map(|(copy, _)| *copy).collect());
+                Op::BeginBackup { id, keep_ms: 1_000_000 }
+            }
+        };
+        let done = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
+        assert_eq!(done, [Reply::Swept { done: 1, more: false }]);
+        self.store_backup();
+    }
+
+    /// Stores some parts of a backup in volumes, where one is kept.
+    fn store_backup(&mut self) {
+        let Some((id, needed)) = self.backups.iter_mut().next_back() else { return };
+        for number in 0..self.rng.random_range(0..4) {
+            let copy = copy(self.rng.random());
+            let op = Op::StoreBackupPart { id: *id, number, copy };
+            let stored = Proposal { wall_ms: self.wall_ms, op };
+            // Its answer was lost, and it came again.
+            let done = self.engine.apply(&[stored.clone(), stored]);
+            assert_eq!(done, [Reply::Swept { done: 1, more: false }, Reply::Swept { done: 1, more: false }]);
+            needed.insert(copy.id);
+        }
+    }
+
+    pub fn run(&mut self, steps: usize) {
+        for step in 0..steps {
+            match self.rng.random_range(0..24) {
+                0..15 => self.batch(),
+                15 => self.delete_rest(),
+                16..18 => self.copy(),
+                18..20 => self.sweep(),
+                20..22 => self.collect(),
+                22 => self.pack(),
+                23 if self.rng.random() => self.back_up(),
+                _ => {
+                    let crash = self.rng.random();
+                    self.engine.restart(crash);
+                }
+            }
+            if step % 8 == 0 {
+                self.check();
+            }
+        }
+        self.check();
+    }
+
+    fn check(&mut self) {
+        audit(self.engine);
+        let owned: BTreeMap<ContentHash, u64> = rows_of::<OwnRow>(&dump(self.engine), Family::Own)
+            .into_iter()
+            .map(|(key, own)| (hash_in(&key, 17), own.references))
+            .collect();
+        assert_eq!(owned, self.reference.owned(), "references");
+        self.check_copies();
+        self.check_listings();
+        self.check_followers();
+        let files = &self.reference.files;
+        view(self.engine, |rows| {
+            for (path, chunks) in files {
+                let wanted = WantedChunks { count: 64, ..WantedChunks::default() };
+                let (entry, located) = query::resolve(rows, &TOKEN, path, wanted).unwrap();
+                assert_eq!(entry.content_hash, Some(content_hash(chunks)), "{path}");
+                assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
+                for located in located {
+                    let is_staged = matches!(located.copy.location, Location::Staged { .. });
+                    assert_eq!(located.staged, is_staged.then(|| data(located.chunk)), "{path}");
+                }
+            }
+        });
+    }
+
+    /// Whoever applies what the feed tells has the tree, from whatever place he goes on.
+    fn check_followers(&mut self) {
+        let at = self.rng.random_range(0..self.followers.len());
+        let limit = self.rng.random_range(1..40);
+        let mut follower = self.followers[at].clone();
+        match follower.catch_up(self.engine, limit) {
+            Ok(()) => follower.check(self.engine),
+            Err(code) => {
+                assert_eq!(code, ErrorCode::ChangesGone);
+                follower = Follower::begin(self.engine, TOKEN);
+            }
+        }
+        // Others stay where they are, and go on from there later.
+        if self.followers.len() < 4 { self.followers.push(follower) } else { self.followers[at] = follower }
+    }
+
+    fn check_copies(&self) {
+        let all = dump(self.engine);
+        let used: BTreeMap<ContentHash, (CopyId, bool)> = rows_of::<OwnRow>(&all, Family::Own)
+            .into_iter()
+            .map(|(key, own)| {
+                let hash = hash_in(&key, 17);
+                let row = CopyRow::decode(&all[&keys::copy(&hash, own.copy)]).unwrap();
+                (hash, (own.copy, row.copy.state == CopyState::Damaged))
+            })
+            .collect();
+        assert_eq!(used, self.reference.copies, "copies that are used");
+        let missing = used.values().find(|(copy, _)| self.deleted.contains(copy));
+        assert_eq!(missing, None, "a copy that is used has no needle any more");
+        view(self.engine, |rows| {
+            for n in 0..5 {
+                let hash = chunk(n).hash;
+                let usable = used.get(&hash).is_some_and(|(_, damaged)| !damaged);
+                assert_eq!(query::find_own(rows, &TOKEN, &[hash]).unwrap(), [usable]);
+            }
+        });
+    }
+
+    fn check_listings(&mut self) {
+        let all = self.reference.listing();
+        assert_eq!(self.pages("", "", true), all);
+        let directories: Vec<String> =
+            self.reference.directories.iter().cloned().chain([String::new()]).collect();
+        let directory = directories[self.rng.random_range(0..directories.len())].clone();
+        let below = |path: &str| path.strip_prefix(&directory).filter(|p| !p.is_empty()).map(str::to_owned);
+        let is_direct = |path: &str| below(path).is_some_and(|p| !p.trim_end_matches('/').contains('/'));
+        let direct: Vec<_> = all.iter().filter(|(p, _)| is_direct(p)).cloned().collect();
+        assert_eq!(self.pages(&directory, "", false), direct, "list of {directory:?}");
+        let deep: Vec<_> = all.iter().filter(|(p, _)| below(p).is_some()).cloned().collect();
+        assert_eq!(self.pages(&directory, "", true), deep, "recursive list of {directory:?}");
+        // Any front of a name that is there, or of none.
+        let names: Vec<String> =
+            direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
+        let name = names[self.rng.random_range(0..names.len())].trim_end_matches('/');
+        let prefix: String = name.chars().take(self.rng.random_range(1..4)).collect();
+        for (recursive, mut wanted) in [(false, direct), (true, deep)] {
+            wanted.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
+            assert_eq!(self.pages(&directory, &prefix, recursive), wanted, "{prefix:?} in {directory:?}");
+        }
+    }
+
+    fn pages(&mut self, directory: &str, prefix: &str, recursive: bool) -> Vec<(String, u64)> {
+        let limit = self.rng.random_range(1..9);
+        let mut query = ListQuery {
+            directory: directory.into(),
+            prefix: prefix.into(),
+            recursive,
+            limit,
+            after: String::new(),
+        };
+        let mut all = Vec::new();
+        loop {
+            let (page, more) = view(self.engine, |rows| query::list(rows, &TOKEN, &query).unwrap());
+            assert!(page.len() <= limit && (!more || page.len() == limit));
+            for entry in &page {
+                assert_eq!(entry.kind == EntryKind::Directory, entry.path.ends_with('/'));
+                all.push((entry.path.clone(), entry.size));
+            }
+            let Some(last) = page.last().filter(|_| more) else { return all };
+            query.after = last.path[directory.len()..].to_owned();
+        }
+    }
+
+    /// Removes everything and drains: nothing may be left but what waits to be collected.
+    pub fn finish(&mut self) {
+        let roots: BTreeSet<String> = self
+            .reference
+            .listing()
+            .iter()
+            .map(|(p, _)| p.split_inclusive('/').next().unwrap().to_owned())
+            .collect();
+        let mut actions: Vec<Action> = roots.iter().map(|path| delete(path, true)).collect();
+        actions.extend(self.reference.unpublished.keys().map(|id| Action::AbandonManifest { manifest: *id }));
+        for action in actions {
+            self.sequence += 1;
+            let command =
+                ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
+            let replies = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Client(command) }]);
+            assert!(matches!(replies[0], Reply::Client(Ok(_))), "{replies:?}");
+        }
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Drain }]);
+        let counters = audit(self.engine);
+        assert_eq!((counters.references, counters.contents_owned, counters.manifests_draining), (0, 0, 0));
+        assert!(counters.copies > 0);
+        let mut ops = vec![Op::Condemn { grace_ms: 0, max: 10_000 }];
+        ops.extend(self.backups.keys().map(|id| Op::ReleaseBackup { id: *id }));
+        ops.push(Op::Expire);
+        ops.push(Op::Unpin { max: 10_000 });
+        let last: Vec<_> = ops.into_iter().map(|op| Proposal { wall_ms: self.wall_ms, op }).collect();
+        self.engine.apply(&last);
+        let all =
+            view(self.engine, |rows| collect::condemned(rows, &collect::Cursor::start(), 10_000).unwrap());
+        let (copies, _) = all.expect("everything waits to be collected");
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Forget { copies } }]);
+        let counters = audit(self.engine);
+        // What came with commands that were refused waits for the end of their session.
+        assert!(counters.copies <= counters.delete_queue, "{counters:?}");
+        let log = view(self.engine, |rows| audited::verified(rows, 7));
+        assert!(log.values().all(Result::is_ok), "{log:?}");
+        // The histories rely on one drain being enough.
+        const { assert!(DRAIN_BATCH_MAX >= 1_000) };
+    }
+}

@@ -1,0 +1,110 @@
+//! Tenants with links into each other's trees, on whatever engine: who reads what after each step.
+
+use hay_common::audit::Action as Deed;
+use hay_common::model::EntryInfo;
+use hay_permissions::Relation;
+
+use super::market::{Market, code, of, token};
+use super::*;
+use crate::links::CreateLink;
+use crate::permissions::{Grantee, Permit, PermitChange};
+use crate::shares::{Sharing, SharingChange};
+
+pub fn permit(path: &str, to: u8, change: PermitChange) -> Action {
+    let to = Grantee::Tenant { name: of(to).to_string() };
+    Action::Permit(Permit { path: path.to_owned(), to, change, idempotency: None })
+}
+
+pub fn grant(path: &str, to: u8, relation: Relation) -> Action {
+    permit(path, to, PermitChange::Grant { relation, expires_ms: None })
+}
+
+pub fn revoke(path: &str, to: u8) -> Action {
+    permit(path, to, PermitChange::Revoke { relation: None })
+}
+
+/// A link to something of tenant `from`. Ids follow from `n`.
+pub fn link(from: u8, source: &str, target: &str, n: u64) -> Action {
+    let link = CreateLink {
+        source_tree: of(from),
+        source: source.to_owned(),
+        target: target.to_owned(),
+        relation: Relation::VIEWER,
+        entry_id: EntryId::from_random(u128::from(n) << 100),
+        directory_seed: (u128::from(n) << 100) + 1,
+    };
+    Action::Sharing(Sharing { change: SharingChange::Link(link), idempotency: None })
+}
+
+impl Market<'_> {
+    /// The bytes of what tenant `n` finds at a path of a tree.
+    pub fn finds(&self, n: u8, tree: u8, path: &str) -> Result<u64, ErrorCode> {
+        let caller = Caller { token: token(n), tree: Some(of(tree)) };
+        let look = |rows: &dyn Rows| code(query::resolve(rows, caller, path, WantedChunks::default()));
+        view(self.engine, look).map(|(entry, _)| entry.size)
+    }
+
+    /// Paths in a directory, and where links lead.
+    pub fn shows(
+        &self,
+        n: u8,
+        tree: u8,
+        directory: &str,
+    ) -> Result<Vec<(String, Option<String>)>, ErrorCode> {
+        let caller = Caller { token: token(n), tree: Some(of(tree)) };
+        let query = ListQuery { directory: directory.to_owned(), recursive: true, ..ListQuery::default() };
+        let (entries, _) = view(self.engine, |rows| code(query::list(rows, caller, &query)))?;
+        let led = |e: EntryInfo| (e.path, e.link.map(|link| format!("{}:{}", link.tenant_name, link.path)));
+        Ok(entries.into_iter().map(led).collect())
+    }
+}
+
+/// All that an engine has to do for it.
+pub fn tenants_link(engine: &mut dyn Engine) {
+    let mut market = Market::open(engine, 3);
+    market.put(1, "dir/f", with_copy(1, 100));
+    market.put_large(1, "dir/sub/large", &[2, 3, 4]);
+    market.put(2, "in/x", NewContent::Empty);
+    let before = market.counters();
+
+    // Whoever gives has to be let into the folder.
+    assert_eq!(market.act_in(1, 2, link(1, "dir/f", "in/f", 1)), Err(ErrorCode::NotFound));
+    market.act(2, grant("in", 1, Relation::EDITOR)).unwrap();
+    market.act_in(1, 2, link(1, "dir/f", "in/f", 2)).unwrap();
+    assert_eq!(market.reads(2, "in/f"), Ok(vec![copy(100).id]));
+    // Whoever takes has to see it already.
+    assert_eq!(market.act(2, link(1, "dir", "theirs", 3)), Err(ErrorCode::NotFound));
+    market.act(1, grant("dir/", 2, Relation::VIEWER)).unwrap();
+    market.act(2, link(1, "dir", "theirs/", 4)).unwrap();
+    market.engine.restart(true);
+    assert_eq!(market.reads(2, "theirs/sub/large"), market.reads(1, "dir/sub/large"));
+    let shown = [("theirs/f", None), ("theirs/sub/", None), ("theirs/sub/large", None)];
+    let shown = shown.map(|(path, to): (_, Option<String>)| (path.to_owned(), to));
+    assert_eq!(market.shows(2, 2, "theirs/"), Ok(shown.to_vec()));
+    let after = market.counters();
+    assert_eq!((after.references, after.copies), (before.references, before.copies), "nothing is counted");
+
+    // What the owner does is seen at once.
+    market.put(1, "dir/f", with_copy(7, 700));
+    assert_eq!(market.reads(2, "in/f"), Ok(vec![copy(700).id]));
+    market.act(1, revoke("dir", 2)).unwrap();
+    assert_eq!(market.reads(2, "theirs/sub/large"), Err(ErrorCode::LinkRevoked));
+    assert!(
+        market.reads(2, "in/f").is_ok() && market.reads(2, "theirs/f").is_ok(),
+        "that was granted for itself"
+    );
+    market.act(1, delete("dir/f", false)).unwrap();
+    assert_eq!(market.reads(2, "in/f"), Err(ErrorCode::LinkDangling));
+
+    // Links go, and nothing with them.
+    market.act(2, delete("in/", true)).unwrap();
+    market.act(2, delete("theirs", false)).unwrap();
+    assert_eq!(market.reads(1, "dir/sub/large").unwrap().len(), 3);
+    assert_eq!(
+        market.told(2),
+        [(Deed::CreateLink, "in/f".to_owned()), (Deed::CreateLink, "theirs".to_owned())]
+    );
+    market.act(1, delete("dir/", true)).unwrap();
+    market.sweep();
+    assert_eq!(market.counters().references, 0);
+}

@@ -1,0 +1,322 @@
+//! Tenants that share, on whatever engine: who has what after each step, with all counts exact.
+
+use hay_common::audit::{Action as Deed, Chain, Stream};
+use hay_common::ids::{ImportId, ShareId};
+use hay_common::limits::REFS_PER_ROW_MAX;
+
+use super::audited::verified;
+use super::*;
+use crate::apply::{Applied, Refusal};
+use crate::limits::IMPORT_AT_ONCE_MAX;
+use crate::schema::shares::{Hidden, ImportSums, SharingAnswer};
+use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
+
+/// Tenants `t1`, `t2` and so on, each with one key that may write.
+pub struct Market<'e> {
+    pub engine: &'e mut dyn Engine,
+    sequence: u64,
+    pub wall_ms: u64,
+}
+
+pub fn of(n: u8) -> TenantId {
+    TenantId::from_random(u128::from(n) << 64)
+}
+
+pub fn token(n: u8) -> TokenHash {
+    TokenHash([n + 100; 32])
+}
+
+pub fn code<T>(result: Applied<T>) -> Result<T, ErrorCode> {
+    match result {
+        Ok(value) => Ok(value),
+        Err(Refusal::Failure(failure)) => Err(failure.code),
+        Err(Refusal::Rows(error)) => panic!("{error}"),
+    }
+}
+
+fn reference(n: u8) -> Hidden {
+    Hidden([n; 32])
+}
+
+/// Share `n` has reference `n`.
+pub fn share_id(n: u8) -> ShareId {
+    ShareId::from_random(u128::from(n) << 80)
+}
+
+/// A share of something, for whoever has the reference.
+pub fn share_of(path: &str, n: u8) -> CreateShare {
+    CreateShare {
+        share: share_id(n),
+        path: path.to_owned(),
+        reference: reference(n),
+        expires_ms: None,
+        allowed: Vec::new(),
+        max_imports: None,
+        password: None,
+        keep: false,
+    }
+}
+
+/// What an import gave: sums, and whether there is more to come.
+pub type Came = Result<(ImportSums, bool), ErrorCode>;
+
+impl<'e> Market<'e> {
+    pub fn open(engine: &'e mut dyn Engine, tenants: u8) -> Self {
+        engine.apply(&[bootstrap()]);
+        let mut market = Self { engine, sequence: 0, wall_ms: START_MS };
+        market.op(Op::OpenSessions { sessions: vec![SessionId::from_random(9)] });
+        market.op(Op::AgreeOn { version: STATE_VERSION });
+        (1..=tenants).for_each(|n| market.settle(n));
+        market
+    }
+
+    /// Makes tenant `n`.
+    pub fn settle(&mut self, n: u8) {
+        let (name, root) = (format!("t{n}"), EntryId::from_random(u128::from(n) << 8));
+        self.administer(Change::CreateTenant { name, tenant: of(n), root }).unwrap();
+        let principal = PrincipalId::from_random(u128::from(n) << 8);
+        let (name, access) = ("key".to_owned(), Access::Write);
+        let key = Change::CreateKey { tenant: of(n), name, principal, token: token(n), access };
+        self.administer(key).unwrap();
+    }
+
+    pub fn op(&mut self, op: Op) -> Reply {
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0)
+    }
+
+    /// The administrator's next command.
+    pub fn command(&mut self, action: Action) -> ClientCommand {
+        self.sequence += 1;
+        ClientCommand { token: TOKEN, session: SessionId::from_random(9), sequence: self.sequence, action }
+    }
+
+    /// By whoever has a token. All rows are audited then.
+    pub fn by(&mut self, token: TokenHash, action: Action) -> Result<Answer, ErrorCode> {
+        self.by_in(token, None, action)
+    }
+
+    fn by_in(&mut self, token: TokenHash, tree: Option<u8>, action: Action) -> Result<Answer, ErrorCode> {
+        let command = ClientCommand { token, ..self.command(action) };
+        let op = Box::new(match tree {
+            None => Op::Client(command),
+            Some(tree) => Op::ClientIn { tree: of(tree), command },
+        });
+        let reply = self.op(Op::Audited(Audited { by: token, request: None, op }));
+        audit(self.engine);
+        match reply {
+            Reply::Client(result) => result.map_err(|failure| failure.code),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn administer(&mut self, change: Change) -> Result<Answer, ErrorCode> {
+        self.by(TOKEN, Action::Administer(Administer { change, idempotency: None }))
+    }
+
+    /// As tenant `n`. All rows are audited then.
+    pub fn act(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
+        self.by(token(n), action)
+    }
+
+    /// As tenant `n` in the tree of another.
+    pub fn act_in(&mut self, n: u8, tree: u8, action: Action) -> Result<Answer, ErrorCode> {
+        self.by_in(token(n), Some(tree), action)
+    }
+
+    pub fn put(&mut self, n: u8, path: &str, content: NewContent) {
+        // Ids are never used again.
+        let entry_id = EntryId::from_random(u128::from(self.sequence + 1) << 90);
+        self.act(n, Action::PutFile(PutFile { entry_id, ..put(path, content) })).unwrap();
+    }
+
+    /// A file of several chunks, each with a copy of its own.
+    pub fn put_large(&mut self, n: u8, path: &str, chunks: &[u64]) {
+        let one = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 5_000)) };
+        self.put_chunks(n, path, &chunks.iter().map(one).collect::<Vec<_>>());
+    }
+
+    /// A file of these chunks.
+    pub fn put_chunks(&mut self, n: u8, path: &str, chunks: &[ChunkRef]) {
+        let id = ManifestId::from_random(u128::from(self.sequence + 1) << 90);
+        let (mut number, mut offset) = (0, 0);
+        for some in chunks.chunks(REFS_PER_ROW_MAX) {
+            let chunks = some.to_vec();
+            let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
+            self.act(n, Action::AddReferences(add)).unwrap();
+            number += some.len() as u32;
+            offset += some.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+        }
+        let root = ContentHash([9; 32]);
+        self.put(n, path, NewContent::Manifest { id, root, chunk_count: number, size: offset });
+    }
+
+    pub fn sharing(&mut self, n: u8, change: SharingChange) -> Result<SharingAnswer, ErrorCode> {
+        match self.act(n, Action::Sharing(Sharing { change, idempotency: None }))? {
+            Answer::Sharing(answer) => Ok(answer),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn share(&mut self, n: u8, wanted: CreateShare) -> Result<(), ErrorCode> {
+        let made = SharingAnswer::Made(wanted.share);
+        assert_eq!(self.sharing(n, SharingChange::Create(wanted))?, made);
+        Ok(())
+    }
+
+    pub fn revoke(&mut self, n: u8, share: u8) -> Result<(), ErrorCode> {
+        self.sharing(n, SharingChange::Revoke(share_id(share))).map(drop)
+    }
+
+    pub fn import(&mut self, n: u8, share: u8, target: &str) -> Came {
+        self.import_by(n, share, target, (None, IMPORT_AT_ONCE_MAX)).map(|(_, sums, more)| (sums, more))
+    }
+
+    /// The same with a password, and at most so many files, directories and chunks.
+    pub fn import_by(
+        &mut self,
+        n: u8,
+        share: u8,
+        target: &str,
+        (password, at_once): (Option<u8>, u32),
+    ) -> Result<(ImportId, ImportSums, bool), ErrorCode> {
+        let import = ImportId::from_random(u128::from(self.sequence + 1) << 90);
+        let (reference, password) = (reference(share), password.map(reference));
+        let wanted = ImportShared { import, reference, password, target: target.to_owned(), at_once };
+        self.came(n, SharingChange::Import(wanted))
+    }
+
+    pub fn go_on(&mut self, n: u8, import: ImportId, at_once: u32) -> Came {
+        self.came(n, SharingChange::GoOn { import, at_once }).map(|(_, sums, more)| (sums, more))
+    }
+
+    fn came(&mut self, n: u8, change: SharingChange) -> Result<(ImportId, ImportSums, bool), ErrorCode> {
+        match self.sharing(n, change)? {
+            SharingAnswer::Imported { import, sums, more, .. } => Ok((import, sums, more)),
+            SharingAnswer::WrongPassword(_) => Err(ErrorCode::Forbidden),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The copies of a file of tenant `n`, each of which can be read.
+    pub fn reads(&self, n: u8, path: &str) -> Result<Vec<CopyId>, ErrorCode> {
+        let wanted = WantedChunks { count: 64, ..WantedChunks::default() };
+        let (_, chunks) = view(self.engine, |rows| code(query::resolve(rows, &token(n), path, wanted)))?;
+        assert!(chunks.iter().all(|chunk| chunk.copy.state == CopyState::Live), "{path} can't be read");
+        Ok(chunks.iter().map(|chunk| chunk.copy.id).collect())
+    }
+
+    /// Files and directories of tenant `n`, with whether what they hold is told.
+    pub fn lists(&self, n: u8) -> Vec<(String, u64, bool)> {
+        let query = ListQuery { recursive: true, ..ListQuery::default() };
+        let (entries, more) = view(self.engine, |rows| code(query::list(rows, &token(n), &query))).unwrap();
+        assert!(!more);
+        entries.into_iter().map(|e| (e.path, e.size, e.content_hash.is_some())).collect()
+    }
+
+    /// Everything that the background does, until nothing is left to do.
+    pub fn sweep(&mut self) {
+        loop {
+            // The delete queue is looked at by log time.
+            self.wall_ms += 1_000;
+            let idle =
+                [Op::Tick, Op::Drain, Op::ClearTenants, Op::Condemn { grace_ms: 0, max: 100 }].map(|op| {
+                    matches!(self.op(op), Reply::Ticked { .. } | Reply::Swept { done: 0, more: false })
+                });
+            audit(self.engine);
+            if idle == [true; 4] {
+                return;
+            }
+        }
+    }
+
+    pub fn counters(&self) -> Counters {
+        audit(self.engine)
+    }
+
+    /// What the audit log of tenant `n` tells of shares: what was done to what.
+    pub fn told(&self, n: u8) -> Vec<(Deed, String)> {
+        let log = view(self.engine, |rows| verified(rows, 0));
+        let chain = Chain { tenant: of(n), stream: Stream::Shares };
+        let records = log.get(&chain).map(|records| records.as_ref().unwrap().clone()).unwrap_or_default();
+        records.into_iter().map(|record| (record.event.action, record.event.object)).collect()
+    }
+}
+
+/// All that an engine has to do for it.
+pub fn tenants_share(engine: &mut dyn Engine) {
+    let mut market = Market::open(engine, 3);
+    market.put(1, "d/e", NewContent::Empty);
+    market.put(1, "d/f", with_copy(1, 100));
+    market.put_large(1, "d/sub/large", &[2, 3, 4]);
+    // The importer has one of the contents already, by a copy of its own.
+    market.put(2, "same", with_copy(1, 200));
+    let large = market.reads(1, "d/sub/large").unwrap();
+    assert_eq!(large.len(), 3);
+    let before = market.counters();
+
+    let for_second = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("d/", 1) };
+    market.share(1, for_second).unwrap();
+    assert_eq!(market.import(3, 1, "in"), Err(ErrorCode::Forbidden));
+    let sums = ImportSums { files: 3, directories: 2, bytes: 101 + 102 + 103 + 104, left_out: 0 };
+    assert_eq!(market.import(2, 1, "in/theirs"), Ok((sums, false)));
+    let after = market.counters();
+    assert_eq!(after.copies, before.copies, "no byte moves");
+    assert_eq!((after.references, after.contents_owned), (before.references + 4, before.contents_owned + 3));
+    assert_eq!(market.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]), "what it had it has");
+    assert_eq!(market.reads(2, "in/theirs/sub/large"), Ok(large.clone()));
+
+    // What the owner does to his files is no matter of the importer's.
+    market.act(1, delete("d/", true)).unwrap();
+    market.sweep();
+    market.engine.restart(true);
+    assert_eq!(market.reads(1, "d/f"), Err(ErrorCode::NotFound));
+    assert_eq!(market.reads(2, "in/theirs/sub/large"), Ok(large));
+    assert_eq!(market.import(2, 1, "more"), Err(ErrorCode::NotFound), "it is not there any more");
+
+    // Taken back by one row, whatever its name is now.
+    let rename = Rename {
+        from: "in/theirs/sub/".to_owned(),
+        to: "mine/".to_owned(),
+        replace: false,
+        condition: Condition::default(),
+        directory_seed: 0x7000,
+        at_once: 100,
+        idempotency: None,
+    };
+    market.act(2, Action::Rename(rename)).unwrap();
+    let resolve =
+        |rows: &dyn Rows| code(query::resolve(rows, &token(2), "mine/large", WantedChunks::default()));
+    let manifest = view(market.engine, resolve).unwrap().0.manifest.unwrap();
+    let pages = |market: &Market<'_>| {
+        view(market.engine, |r| code(query::read_manifest(r, &token(2), manifest, 1, 9)))
+    };
+    assert_eq!(pages(&market).map(|chunks| chunks.len()), Ok(2));
+    assert_eq!(market.revoke(2, 1), Err(ErrorCode::NotFound), "it is another's");
+    market.revoke(1, 1).unwrap();
+    for path in ["in/theirs/e", "in/theirs/f", "mine/large"] {
+        assert_eq!(market.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
+    }
+    assert_eq!(pages(&market), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(market.reads(2, "same"), Ok(vec![copy(200).id]));
+    assert_eq!(market.import(2, 1, "more"), Err(ErrorCode::NotFound));
+    assert_eq!(market.revoke(1, 1), Err(ErrorCode::NotFound));
+    let listed = market.lists(2);
+    assert!(listed.contains(&("in/theirs/f".to_owned(), 101, false)), "{listed:?}");
+    assert!(listed.contains(&("same".to_owned(), 101, true)), "{listed:?}");
+    // Its place can be used, and what is left can be removed.
+    market.put(2, "in/theirs/f", without_copy(1));
+    assert_eq!(market.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]));
+    for path in ["in/", "mine/"] {
+        market.act(2, delete(path, true)).unwrap();
+    }
+    market.act(2, delete("same", false)).unwrap();
+    market.sweep();
+    let left = market.counters();
+    assert_eq!((left.references, left.contents_owned, left.delete_queue), (0, 0, 0));
+
+    let (made, came) = ((Deed::CreateShare, "d/".to_owned()), (Deed::ImportShare, "d/".to_owned()));
+    let told = market.told(1);
+    assert_eq!(told, [made, came, (Deed::RevokeShare, "d/".to_owned())]);
+    assert_eq!(market.told(2), [(Deed::ImportShare, "in/theirs/".to_owned())]);
+    assert!(market.told(3).is_empty());
+}

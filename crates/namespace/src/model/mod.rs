@@ -1,0 +1,451 @@
+//! What the namespace is checked against: an audit of all rows, and a simple reference that predicts every answer.
+
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "test support: other crates' tests use it through the `testing` feature"
+)]
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use hay_common::backup::BackupPart;
+use hay_common::error::{ErrorCode, Remedy};
+use hay_common::ids::{
+    BackupId, ContentHash, Cookie, CopyId, EntryId, ManifestId, PrincipalId, SessionId, TenantId, VolumeId,
+};
+use hay_common::manifest::content_hash;
+use hay_common::model::{Chunk, Codec, Copy, CopyState, EntryKind, Location};
+use hay_common::staged::StagedData;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::apply::apply;
+use super::collect;
+use super::command::*;
+use super::compose::{Compose, Original};
+use super::moves::Lens;
+use super::query::{self, ListQuery, WantedChunks};
+use super::rows::{Batch, MemoryRows, Order, Rows, Walk};
+use super::staging::{self, Packed, PutStaged};
+use crate::schema::charging::{Side, shared_content};
+use crate::schema::keys::{self, Family};
+use crate::schema::leaves::Part;
+use crate::schema::people;
+use crate::schema::tenants::access_key;
+use crate::schema::uploads::{Place, UploadDoneRow, UploadRow};
+use crate::schema::values::*;
+
+pub mod audited;
+pub mod charged;
+pub mod chunked;
+pub mod composed;
+pub mod encrypted;
+pub mod folded;
+pub mod follower;
+mod history;
+pub mod linked;
+pub mod market;
+pub mod spaces;
+pub mod staff;
+pub mod trade;
+pub mod uploading;
+
+pub use self::history::History;
+
+pub const TOKEN: TokenHash = TokenHash([7; 32]);
+pub const READER: TokenHash = TokenHash([8; 32]);
+pub const START_MS: u64 = 1_700_000_000_000;
+
+/// Something that applies proposals and shows rows: in memory, or RocksDB.
+pub trait Engine {
+    fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply>;
+    fn read(&self, look: &mut dyn FnMut(&dyn Rows));
+    /// Ends and begins again; with `crash` without a chance to write anything.
+    fn restart(&mut self, crash: bool);
+}
+
+impl Engine for MemoryRows {
+    fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
+        let mut batch = Batch::over(self);
+        let replies = proposals.iter().map(|p| apply(&mut batch, p).unwrap()).collect();
+        for (key, value) in batch.into_changes() {
+            match value {
+                Some(value) => self.insert(key, value),
+                None => self.remove(&key),
+            };
+        }
+        replies
+    }
+
+    fn read(&self, look: &mut dyn FnMut(&dyn Rows)) {
+        look(self);
+    }
+
+    fn restart(&mut self, _crash: bool) {}
+}
+
+pub fn view<T>(engine: &dyn Engine, mut look: impl FnMut(&dyn Rows) -> T) -> T {
+    let mut seen = None;
+    engine.read(&mut |rows| seen = Some(look(rows)));
+    seen.unwrap()
+}
+
+pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    view(engine, |rows| {
+        let mut all = BTreeMap::new();
+        let range = vec![0]..vec![0xff];
+        rows.walk(&range, Order::Forward, &mut |key, value| {
+            // What stands for the engine itself differs between engines.
+            if key[0] != Family::Format as u8 && key[0] != Family::Applied as u8 {
+                all.insert(key.to_vec(), value.to_vec());
+            }
+            Ok(Walk::On)
+        })
+        .unwrap();
+        all
+    })
+}
+
+/// The same without copies: those that come with a command that is refused are recorded, to be collected, and so is that it was refused.
+pub fn dump_but_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let mut all = dump(engine);
+    const OF_COPIES: [Family; 6] = [
+        Family::Copy,
+        Family::DeleteQueue,
+        Family::Counters,
+        Family::Answer,
+        Family::Session,
+        Family::Refused,
+    ];
+    let of_copies = OF_COPIES.map(|family| family as u8);
+    all.retain(|key, _| !of_copies.contains(&key[0]));
+    all
+}
+
+pub fn tenant() -> TenantId {
+    TenantId::from_random(1)
+}
+
+pub fn bootstrap() -> Proposal {
+    let op = Op::Bootstrap(Bootstrap {
+        tenant_name: "default".into(),
+        tenant: tenant(),
+        root: EntryId::from_random(2),
+        principal: PrincipalId::from_random(3),
+        token: TOKEN,
+    });
+    Proposal { wall_ms: START_MS, op }
+}
+
+/// Content number `n`: its size follows from it.
+pub fn chunk(n: u64) -> Chunk {
+    let mut hash = [0x5a; 32];
+    hash[..8].copy_from_slice(&n.to_be_bytes());
+    Chunk { hash: ContentHash(hash), size: 100 + n as u32 }
+}
+
+pub fn copy(id: u128) -> Copy {
+    Copy {
+        id: CopyId::from_random(id),
+        location: Location::Volume { volume: VolumeId(3), cookie: Cookie(id as u32) },
+        codec: Codec::PLAIN,
+        stored_bytes: 50,
+        state: CopyState::Live,
+    }
+}
+
+/// What a needle of a content holds.
+pub fn data(chunk: Chunk) -> StagedData {
+    StagedData::new(vec![chunk.size as u8; 50].into())
+}
+
+/// Content `n` with its bytes.
+pub fn staged(path: &str, n: u64, copy_id: u128) -> PutStaged {
+    PutStaged {
+        file: put(path, without_copy(n)),
+        copy: CopyId::from_random(copy_id),
+        codec: Codec::PLAIN,
+        data: data(chunk(n)),
+        staged_bytes_max: 1_000,
+    }
+}
+
+pub fn put(path: &str, content: NewContent) -> PutFile {
+    PutFile {
+        path: path.to_owned(),
+        condition: Condition::default(),
+        content_type: None,
+        user_metadata: Vec::new(),
+        entry_id: EntryId::from_random(0x1000),
+        directory_seed: 0x2000,
+        content,
+        idempotency: None,
+    }
+}
+
+pub fn delete(path: &str, recursive: bool) -> Action {
+    Action::Delete(Delete {
+        path: path.to_owned(),
+        condition: Condition::default(),
+        recursive,
+        idempotency: None,
+    })
+}
+
+pub fn with_copy(n: u64, copy_id: u128) -> NewContent {
+    NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy: Some(copy(copy_id)) })
+}
+
+pub fn without_copy(n: u64) -> NewContent {
+    NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy: None })
+}
+
+/// All rows of a family.
+pub fn rows_of<R: Row>(all: &BTreeMap<Vec<u8>, Vec<u8>>, family: Family) -> Vec<(Vec<u8>, R)> {
+    let range = keys::all(family);
+    all.range(range).map(|(key, value)| (key.clone(), R::decode(value).unwrap())).collect()
+}
+
+fn tenant_in(key: &[u8]) -> TenantId {
+    TenantId::from_slice(&key[1..17]).unwrap()
+}
+
+fn hash_in(key: &[u8], at: usize) -> ContentHash {
+    ContentHash::from_slice(&key[at..at + 32]).unwrap()
+}
+
+/// The rows with each entry under its path, wherever it stands.
+fn under_their_names(stored: &MemoryRows) -> MemoryRows {
+    let mut lenses = HashMap::new();
+    let mut named = MemoryRows::new();
+    for (key, value) in stored {
+        let mut name = key.clone();
+        if key[0] == Family::Entry as u8 {
+            let of = |tenant| Lens::of(stored, tenant).unwrap();
+            if let Some(lens) = lenses.entry(tenant_in(key)).or_insert_with_key(|tenant| of(*tenant)) {
+                name = lens.named_by(key);
+                assert_eq!(lens.stands_at(&name).as_ref(), Some(key), "a row that nobody finds");
+            }
+        }
+        assert!(named.insert(name, value.clone()).is_none(), "two rows for one path");
+    }
+    named
+}
+
+/// Checks that all rows agree with each other: every count is exact at every moment.
+pub fn audit(engine: &dyn Engine) -> Counters {
+    let stored = dump(engine);
+    follower::audit_feeds(&stored);
+    let all = under_their_names(&stored);
+    spaces::audit_spaces(&all);
+    encrypted::audit_encryption(&all);
+    folded::audit_leaves(&all);
+    let entries: Vec<(Vec<u8>, EntryRow)> = rows_of(&all, Family::Entry);
+    let mut wanted: HashMap<(TenantId, ContentHash), u64> = HashMap::new();
+    let mut usage: HashMap<TenantId, UsageRow> = HashMap::new();
+    let mut on_manifest: HashMap<(TenantId, ManifestId), u64> = HashMap::new();
+    for (key, entry) in &entries {
+        let (tenant, path) = (tenant_in(key), std::str::from_utf8(keys::entry_path(key)).unwrap());
+        let used = usage.entry(tenant).or_default();
+        match entry.content {
+            Content::Directory => used.directories += u64::from(!path.is_empty()),
+            _ => used.files += 1,
+        }
+        used.logical_bytes += entry.content.size();
+        assert_eq!(entry.content == Content::Directory, path.is_empty() || path.ends_with('/'), "{path}");
+        // What a deleted tenant moved is removed where it stands.
+        let parents = if all.contains_key(&keys::tenant(tenant)) { path } else { "" };
+        for parent in super::path::EntryPath::parse(parents).unwrap().parents() {
+            assert!(all.contains_key(&keys::entry(tenant, parent.as_bytes())), "{path} has no {parent}");
+        }
+        match entry.content {
+            Content::Chunk(chunk) => *wanted.entry((tenant, chunk.hash)).or_default() += 1,
+            Content::Manifest { id, .. } => *on_manifest.entry((tenant, id)).or_default() += 1,
+            Content::Directory | Content::Empty | Content::Link | Content::Mount => {}
+        }
+    }
+    for (key, part) in rows_of::<Part>(&all, Family::Refs) {
+        match part {
+            Part::Chunks(refs) => {
+                for chunk in refs.chunks {
+                    *wanted.entry((tenant_in(&key), chunk.hash)).or_default() += 1;
+                }
+            }
+            Part::Leaf(row) => *on_manifest.entry((tenant_in(&key), row.leaf)).or_default() += 1,
+        }
+    }
+    for (key, row) in rows_of::<ManifestRow>(&all, Family::Manifest) {
+        if let ManifestState::Unpublished { bytes, .. } = row.state {
+            usage.entry(tenant_in(&key)).or_default().uploading_bytes += bytes;
+        }
+    }
+    for (key, row) in rows_of::<UsageRow>(&all, Family::Usage) {
+        let counted = usage.remove(&tenant_in(&key)).unwrap_or_default();
+        assert_eq!(row, UsageRow { quota: row.quota, meter: row.meter, ..counted }, "usage");
+    }
+    let moving = rows_of::<TenantRow>(&all, Family::Tenant).iter().filter(|(_, row)| row.moving).count();
+    assert_eq!(moving, rows_of::<MovesRow>(&all, Family::Moves).len(), "moves");
+    for (key, token) in rows_of::<TokenRow>(&all, Family::Token) {
+        let tenant = all.get(&keys::tenant(token.tenant)).map(|row| TenantRow::decode(row).unwrap());
+        let is_suspended = tenant.map(|row| row.suspended_ms.is_some());
+        assert_eq!(is_suspended, Some(token.is_suspended), "what token {key:?} says of its tenant");
+        let user = all.get(&people::principal(token.tenant, token.principal));
+        let user = user.map(|row| PrincipalRow::decode(row).unwrap().sort);
+        assert_eq!(token.user.map(Sort::User), user, "what a user is stands in his tokens");
+    }
+    let mut ids = 0;
+    for (key, row) in rows_of::<KeyRow>(&all, Family::TenantKey) {
+        let last = [(row.token, row.id, row.ends_ms)];
+        let before = row.before.iter().map(|old| (old.token, old.id, Some(old.ends_ms)));
+        for (hash, id, ends_ms) in last.into_iter().chain(before) {
+            let token = TokenRow::decode(&all[&keys::token(&hash)]).unwrap();
+            assert_eq!(
+                (token.principal, token.tenant),
+                (row.principal, tenant_in(&key)),
+                "a key and its token"
+            );
+            assert_eq!((token.administrator, token.access), (row.administrator, row.access));
+            assert_eq!(token.ends_ms, ends_ms);
+            if let Some(id) = id {
+                assert_eq!(AccessKeyRow::decode(&all[&access_key(id)]).unwrap().token, hash);
+                ids += 1;
+            }
+        }
+    }
+    assert_eq!(all.range(keys::all(Family::AccessKey)).count(), ids, "secrets of nobody");
+    for (key, row) in rows_of::<people::IdentityRow>(&all, Family::Identity) {
+        let (tenant, hash) = (tenant_in(&key), TokenHash(row.identity.token_hash()));
+        assert_eq!(key, people::identity(tenant, row.user, &hash));
+        let token = TokenRow::decode(&all[&keys::token(&hash)]).unwrap();
+        assert_eq!((token.principal, token.tenant), (row.user, tenant), "an identity and its token");
+    }
+    for (key, row) in rows_of::<PrincipalRow>(&all, Family::Principal) {
+        if !all.contains_key(&keys::tenant(tenant_in(&key))) {
+            // It is being removed.
+            continue;
+        }
+        let named = people::principal_name(tenant_in(&key), row.is_group(), &row.name);
+        let named = all.get(&named).map(|row| PrincipalNameRow::decode(row).unwrap().principal);
+        assert_eq!(
+            named.map(|id| people::principal(tenant_in(&key), id)),
+            Some(key),
+            "a principal and its name"
+        );
+    }
+    let names = rows_of::<PrincipalNameRow>(&all, Family::PrincipalName).len();
+    assert!(names <= rows_of::<PrincipalRow>(&all, Family::Principal).len(), "names of nobody");
+    let mut counted = Counters::default();
+    let mut held = BTreeSet::new();
+    let mut shared: BTreeSet<_> =
+        all.range(keys::all(Family::SharedContent)).map(|(key, _)| key.clone()).collect();
+    for (key, own) in rows_of::<OwnRow>(&all, Family::Own) {
+        let (tenant, hash) = (tenant_in(&key), hash_in(&key, 17));
+        assert_eq!(wanted.remove(&(tenant, hash)), Some(own.references), "references to {hash}");
+        assert!(all.contains_key(&keys::copy(&hash, own.copy)), "own of {hash} without its copy");
+        assert!(all.contains_key(&keys::holder(own.copy, tenant)), "own of {hash} without holder");
+        if let Some(from) = own.from {
+            assert!(
+                shared.remove(&shared_content(tenant, Side::From, &hash, from)),
+                "{hash} came from {from}"
+            );
+            shared.remove(&shared_content(from, Side::To, &hash, tenant));
+        }
+        held.insert(own.copy);
+        counted.contents_owned += 1;
+        counted.references += own.references;
+    }
+    assert!(wanted.is_empty(), "contents that nothing owns: {wanted:?}");
+    assert!(shared.is_empty(), "contents that nobody has from another any more: {shared:?}");
+    assert_eq!(rows_of::<Mark>(&all, Family::Holder).len() as u64, counted.contents_owned, "holders");
+    let queued: BTreeSet<CopyId> = rows_of::<Mark>(&all, Family::DeleteQueue)
+        .iter()
+        .map(|(key, _)| CopyId::from_slice(&key[1 + 8 + 32..]).unwrap())
+        .collect();
+    let begin = all.get(&keys::queue_begin()).map(|bytes| QueueBeginRow::decode(bytes).unwrap().key);
+    let passed = all.range(keys::all(Family::DeleteQueue)).find(|(key, _)| Some(*key) < begin.as_ref());
+    assert_eq!(passed, None, "nobody looks for it before {begin:?}");
+    let pinned = rows_of::<CondemnedRow>(&all, Family::Pinned);
+    let pinned = pinned.into_iter().map(|(key, row)| (keys::unpinned(&key).unwrap(), row));
+    let mut condemned: BTreeMap<CopyId, (VolumeId, Cookie)> =
+        rows_of::<CondemnedRow>(&all, Family::Condemned)
+            .into_iter()
+            .chain(pinned)
+            .map(|(key, row)| {
+                let (volume, _, copy) = keys::condemned_copy(&key).unwrap();
+                (copy, (volume, row.cookie))
+            })
+            .collect();
+    let mut collected = CollectedRow::default();
+    let mut staged: BTreeMap<u64, StagedRow> = rows_of(&all, Family::Staged)
+        .into_iter()
+        .map(|(key, row)| (keys::staged_number(&key).unwrap(), row))
+        .collect();
+    let row: StagingRow = all.get(&keys::staging()).map(|row| Row::decode(row).unwrap()).unwrap_or_default();
+    let bytes = staged.values().map(|row| u64::from(row.data.length())).sum();
+    assert_eq!(row, StagingRow { next: row.next, contents: staged.len() as u64, bytes }, "what is staged");
+    assert!(staged.keys().all(|number| *number < row.next));
+    for (key, row) in rows_of::<CopyRow>(&all, Family::Copy) {
+        if let Location::Staged { group: 0, number } = row.copy.location {
+            let StagedRow { hash, copy, codec, data } =
+                staged.remove(&number).expect("a staged copy has data");
+            assert_eq!((hash, copy, codec), (hash_in(&key, 1), row.copy.id, row.copy.codec));
+            assert_eq!(data.length(), row.copy.stored_bytes);
+            assert!(held.contains(&copy), "staged copy {copy} is nobody's");
+        }
+        let (held, queued) = (held.contains(&row.copy.id), queued.contains(&row.copy.id));
+        if row.copy.state == CopyState::Condemned {
+            let Location::Volume { volume, cookie } = row.copy.location else { panic!("{row:?}") };
+            assert_eq!(condemned.remove(&row.copy.id), Some((volume, cookie)), "{row:?}");
+            assert!(!held, "somebody points to the condemned copy {}", row.copy.id);
+            collected.condemned += 1;
+            collected.condemned_bytes += u64::from(row.copy.stored_bytes);
+        } else {
+            let is_of_backup = BackupPart::of_hash(&hash_in(&key, 1)).is_some();
+            assert!(held || queued || is_of_backup, "copy {} leaks", row.copy.id);
+        }
+        counted.copies += 1;
+        counted.copy_bytes += u64::from(row.copy.stored_bytes);
+    }
+    assert!(condemned.is_empty(), "condemned without a copy: {condemned:?}");
+    assert!(staged.is_empty(), "staged without a copy: {staged:?}");
+    let row: Option<CollectedRow> = all.get(&keys::collected()).map(|bytes| Row::decode(bytes).unwrap());
+    let row = row.unwrap_or_default();
+    assert_eq!((row.condemned, row.condemned_bytes), (collected.condemned, collected.condemned_bytes));
+    for (key, row) in rows_of::<ManifestRow>(&all, Family::Manifest) {
+        let (tenant, id) = (tenant_in(&key), ManifestId::from_slice(&key[17..]).unwrap());
+        match row.state {
+            ManifestState::Unpublished { expires_ms, .. } => {
+                // That of an upload goes with it.
+                let expires = keys::manifest_expiry(expires_ms, tenant, id);
+                assert!(expires_ms == u64::MAX || all.contains_key(&expires));
+                counted.manifests_unpublished += 1;
+            }
+            ManifestState::Published { entries, .. } => {
+                assert_eq!(on_manifest.remove(&(tenant, id)), Some(entries));
+                counted.manifests_published += 1;
+            }
+            ManifestState::Draining => counted.manifests_draining += 1,
+        }
+    }
+    assert!(on_manifest.is_empty(), "entries without their manifest");
+    let uploads = rows_of::<UploadRow>(&all, Family::Upload);
+    let done = rows_of::<UploadDoneRow>(&all, Family::UploadDone);
+    let ends = uploads.iter().map(|(key, row)| Place::in_key(key).unwrap().expiry(row.expires_ms));
+    let ends = ends.chain(done.iter().map(|(key, row)| Place::in_key(key).unwrap().expiry(row.expires_ms)));
+    let expiring = rows_of::<Mark>(&all, Family::UploadExpiry).into_iter().map(|(key, _)| key);
+    assert_eq!(ends.collect::<BTreeSet<_>>(), expiring.collect(), "uploads and their expiry");
+    let expiring = rows_of::<Mark>(&all, Family::ManifestExpiry).len() + uploads.len();
+    assert_eq!(expiring as u64, counted.manifests_unpublished);
+    assert_eq!(rows_of::<Mark>(&all, Family::DrainQueue).len() as u64, counted.manifests_draining);
+    counted.delete_queue = rows_of::<Mark>(&all, Family::DeleteQueue).len() as u64;
+    counted.sessions = rows_of::<SessionRow>(&all, Family::Session).len() as u64;
+    let idempotency = rows_of::<IdempotencyRow>(&all, Family::Idempotency).len();
+    assert_eq!(rows_of::<Mark>(&all, Family::IdempotencyExpiry).len(), idempotency);
+    let row = all.get(&keys::counters()).map(|bytes| Counters::decode(bytes).unwrap()).unwrap_or_default();
+    assert_eq!(row, counted);
+    counted
+}

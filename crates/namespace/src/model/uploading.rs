@@ -1,0 +1,410 @@
+//! Random histories of uploads that take several requests, every answer of which a simple reference predicts.
+
+use hay_common::ids::UploadId;
+use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
+
+use super::*;
+use crate::limits::LOG_TIME_JUMP_MAX;
+use crate::schema::uploads::Arrival;
+use crate::uploads::query::{Found, chunks as told, find};
+use crate::uploads::{
+    Arrived, BeginUpload, CompleteUpload, JoinUploads, JoinedPart, Seen, TakeChunks, Uploading,
+};
+
+const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
+const LIFE_MS: u64 = 600_000;
+
+/// Content number `n` of so many bytes.
+pub fn part(n: u64, size: u64) -> Chunk {
+    let mut hash = [0x7a; 32];
+    hash[..8].copy_from_slice(&n.to_be_bytes());
+    hash[8..16].copy_from_slice(&size.to_be_bytes());
+    Chunk { hash: ContentHash(hash), size: size as u32 }
+}
+
+fn bytes_of(chunks: &[Chunk]) -> u64 {
+    chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
+}
+
+/// So many bytes as chunks, all but the last full.
+pub fn cut(n: u64, bytes: u64) -> Vec<Chunk> {
+    (0..bytes.div_ceil(CHUNK)).map(|nth| part(n + nth, CHUNK.min(bytes - nth * CHUNK))).collect()
+}
+
+/// What was sent of an upload.
+#[derive(Debug, Clone)]
+struct Sent {
+    path: String,
+    arrival: Arrival,
+    size: Option<u64>,
+    /// What stands where in the file: a piece, or one chunk, the last of which may have come in several parts.
+    rows: BTreeMap<u64, Vec<Chunk>>,
+    replaced: u64,
+}
+
+impl Sent {
+    fn chunks(&self) -> Vec<Chunk> {
+        self.rows.values().flatten().copied().collect()
+    }
+
+    fn bytes(&self) -> u64 {
+        bytes_of(&self.chunks())
+    }
+
+    fn seen(&self) -> Seen {
+        let chunks = self.chunks();
+        Seen { chunks: chunks.len() as u32, bytes: bytes_of(&chunks), replaced: self.replaced }
+    }
+
+    /// Whether a piece of so many bytes is taken: none but the last has less than the others.
+    fn takes(&self, offset: u64, bytes: u64) -> bool {
+        let Arrival::Pieces { bytes: piece } = self.arrival else { return true };
+        let is_full = |bytes| bytes == u64::from(piece);
+        self.size.is_some()
+            || match self.rows.last_key_value() {
+                Some((last, chunks)) if *last < offset => is_full(bytes_of(chunks)),
+                Some((last, _)) if *last > offset => is_full(bytes),
+                _ => true,
+            }
+    }
+
+    fn is_whole(&self) -> bool {
+        let mut end = 0;
+        for (offset, chunks) in &self.rows {
+            if *offset != end || (self.arrival == Arrival::InOrder && chunks.len() > 1) {
+                return false;
+            }
+            end += bytes_of(chunks);
+        }
+        self.size.is_none_or(|size| size == end)
+    }
+}
+
+/// One random history.
+pub struct Uploads<'e> {
+    engine: &'e mut dyn Engine,
+    rng: StdRng,
+    session: SessionId,
+    sequence: u64,
+    wall_ms: u64,
+    open: BTreeMap<u128, Sent>,
+    files: BTreeMap<String, Vec<Chunk>>,
+    /// Those that are complete, with what that gave.
+    done: Vec<(UploadId, CompleteUpload, Answer)>,
+}
+
+impl<'e> Uploads<'e> {
+    pub fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
+        let session = SessionId::from_random(9);
+        let op = |op| Proposal { wall_ms: START_MS, op };
+        engine.apply(&[
+            bootstrap(),
+            op(Op::OpenSessions { sessions: vec![session] }),
+            op(Op::AgreeOn { version: STATE_VERSION }),
+        ]);
+        let rng = StdRng::seed_from_u64(seed);
+        let (open, files) = (BTreeMap::new(), BTreeMap::new());
+        Self { engine, rng, session, sequence: 0, wall_ms: START_MS, open, files, done: Vec::new() }
+    }
+
+    fn op(&mut self, op: Op) -> Reply {
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0)
+    }
+
+    fn act(&mut self, action: Action) -> Result<Answer, ErrorCode> {
+        self.sequence += 1;
+        let command = ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
+        let Reply::Client(result) = self.op(Op::Client(command.clone())) else { panic!() };
+        if let Ok(answer) = result
+            && self.rng.random_range(0..5) == 0
+        {
+            // The answer was lost, and the command came again.
+            assert_eq!(self.op(Op::Client(command)), Reply::Client(Ok(answer)));
+        }
+        result.map_err(|failure| failure.code)
+    }
+
+    fn upload(&mut self, wanted: Uploading) -> Result<Answer, ErrorCode> {
+        self.act(Action::Upload(wanted))
+    }
+
+    fn begin(&mut self) {
+        let arrival = match self.rng.random_range(0..5) {
+            0 => Arrival::Pieces { bytes: 256 << 10 },
+            1 => Arrival::Pieces { bytes: 10 << 20 },
+            2 => Arrival::Pieces { bytes: 16 << 20 },
+            _ => Arrival::InOrder,
+        };
+        let is_part = arrival == Arrival::InOrder && self.rng.random_range(0..3) == 0;
+        let path = if is_part { String::new() } else { format!("f{}", self.rng.random_range(0..4)) };
+        let size = self.rng.random_range(0..3 * CHUNK);
+        let size = (is_part || self.rng.random()).then_some(size);
+        let id: u128 = self.rng.random();
+        let file =
+            PutFile { entry_id: EntryId::from_random(self.rng.random()), ..put(&path, NewContent::Empty) };
+        let upload = UploadId::from_random(id);
+        let (note, digest) = (String::new(), None);
+        let begin = BeginUpload { upload, file, size, arrival, digest, note, life_ms: LIFE_MS };
+        assert_eq!(self.upload(Uploading::Begin(begin)), Ok(Answer::Upload { id: upload }));
+        self.open.insert(id, Sent { path, arrival, size, rows: BTreeMap::new(), replaced: 0 });
+    }
+
+    fn any(&mut self) -> Option<(u128, Sent)> {
+        let at = self.rng.random_range(0..self.open.len().max(1));
+        self.open.iter().nth(at).map(|(id, sent)| (*id, sent.clone()))
+    }
+
+    /// Chunks as they are, or gathered in a manifest first. Some are the tenant's already.
+    fn arrived(&mut self, chunks: &[Chunk]) -> Arrived {
+        let refs: Vec<ChunkRef> = chunks
+            .iter()
+            .map(|chunk| ChunkRef { chunk: *chunk, new_copy: Some(copy(self.rng.random())) })
+            .collect();
+        if self.rng.random() {
+            return Arrived::Here(refs);
+        }
+        let manifest = ManifestId::from_random(self.rng.random());
+        let (mut first_number, mut first_offset) = (0, 0);
+        for some in refs.chunks(2) {
+            let add = AddReferences { manifest, first_number, first_offset, chunks: some.to_vec() };
+            assert_eq!(self.act(Action::AddReferences(add)), Ok(Answer::Added));
+            first_number += some.len() as u32;
+            first_offset += some.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+        }
+        Arrived::Gathered(manifest)
+    }
+
+    fn send(&mut self) {
+        let Some((id, mut sent)) = self.any() else { return self.begin() };
+        let n = self.rng.random_range(0..6);
+        let (offset, behind, chunks) = match sent.arrival {
+            Arrival::Pieces { bytes } => {
+                let piece = u64::from(bytes);
+                let offset = self.rng.random_range(0..4) * piece;
+                let length = match sent.size {
+                    Some(size) if offset >= size => return,
+                    Some(size) => piece.min(size - offset),
+                    None if self.rng.random() => piece,
+                    None => self.rng.random_range(1..=piece),
+                };
+                (offset, None, cut(n, length))
+            }
+            Arrival::InOrder => {
+                let had = sent.bytes();
+                let most = sent.size.unwrap_or(3 * CHUNK).saturating_sub(had);
+                if most == 0 {
+                    return;
+                }
+                let more = if self.rng.random() { most } else { self.rng.random_range(1..=most) };
+                let full = had - had % CHUNK;
+                let parts = sent.rows.get(&full).map_or(0, Vec::len);
+                let is_small = had > full && had - full + more < CHUNK && parts < REFS_PER_ROW_MAX;
+                match is_small && self.rng.random() {
+                    true => (had, Some(had), vec![part(n, more)]),
+                    false => (full, Some(had), cut(n, had - full + more)),
+                }
+            }
+        };
+        if !sent.takes(offset, bytes_of(&chunks)) {
+            let refs = chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) });
+            let chunks = Arrived::Here(refs.collect());
+            let take = TakeChunks { upload: UploadId::from_random(id), offset, behind, chunks };
+            let before = dump_but_copies(self.engine);
+            assert_eq!(self.upload(Uploading::Take(take)), Err(ErrorCode::InvalidArgument), "{sent:?}");
+            assert_eq!(dump_but_copies(self.engine), before);
+            return;
+        }
+        let chunks_here = self.arrived(&chunks);
+        let take = TakeChunks { upload: UploadId::from_random(id), offset, behind, chunks: chunks_here };
+        assert_eq!(self.upload(Uploading::Take(take)), Ok(Answer::Added), "{sent:?}");
+        match sent.arrival {
+            Arrival::Pieces { .. } => {
+                let before = sent.rows.insert(offset, chunks.clone());
+                sent.replaced += u64::from(before.is_some_and(|before| before != chunks));
+            }
+            Arrival::InOrder if offset % CHUNK != 0 => {
+                sent.rows.entry(offset - offset % CHUNK).or_default().extend(chunks);
+            }
+            Arrival::InOrder => {
+                sent.replaced += u64::from(sent.rows.remove(&offset).is_some());
+                let rows = chunks.iter().enumerate();
+                sent.rows.extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK, vec![*chunk])));
+            }
+        }
+        self.open.insert(id, sent);
+    }
+
+    /// What can't be: nothing of it leaves a trace.
+    fn send_nonsense(&mut self) {
+        let Some((id, sent)) = self.any() else { return };
+        let (upload, had) = (UploadId::from_random(id), sent.bytes());
+        let here = |chunks: Vec<Chunk>| {
+            Arrived::Here(
+                chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) }).collect(),
+            )
+        };
+        let take = |offset, behind, chunks| {
+            Uploading::Take(TakeChunks { upload, offset, behind, chunks: here(chunks) })
+        };
+        let (wanted, code) = match sent.arrival {
+            Arrival::Pieces { bytes } => {
+                (take(u64::from(bytes) / 2, None, cut(1, 1_000)), ErrorCode::InvalidArgument)
+            }
+            Arrival::InOrder if self.rng.random() => {
+                (take(had, Some(had + 1), vec![part(1, 5)]), ErrorCode::UploadConflict)
+            }
+            Arrival::InOrder => (take(had + 1, Some(had), vec![part(1, 5)]), ErrorCode::InvalidArgument),
+        };
+        let before = dump_but_copies(self.engine);
+        assert_eq!(self.upload(wanted), Err(code), "{sent:?}");
+        assert_eq!(dump_but_copies(self.engine), before);
+    }
+
+    fn complete(&mut self) {
+        let Some((id, sent)) = self.any().filter(|(_, sent)| !sent.path.is_empty()) else { return };
+        let (upload, seen) = (UploadId::from_random(id), sent.seen());
+        let stale = Seen { replaced: sent.replaced + 1, ..seen };
+        let complete = |seen| CompleteUpload {
+            upload,
+            path: sent.path.clone(),
+            seen,
+            root: content_hash(&sent.chunks()),
+        };
+        assert_eq!(self.upload(Uploading::Complete(complete(stale))), Err(ErrorCode::UploadConflict));
+        let result = self.upload(Uploading::Complete(complete(seen)));
+        if !sent.is_whole() {
+            assert_eq!(result, Err(ErrorCode::UploadIncomplete), "{sent:?}");
+            return;
+        }
+        let answer = result.unwrap_or_else(|code| panic!("{code}: {sent:?}"));
+        self.files.insert(sent.path.clone(), sent.chunks());
+        self.done.push((upload, complete(seen), answer));
+        self.open.remove(&id);
+    }
+
+    /// What is over stays as it is.
+    fn come_again(&mut self) {
+        if self.done.is_empty() {
+            return;
+        }
+        let (upload, complete, answer) = self.done[self.rng.random_range(0..self.done.len())].clone();
+        assert_eq!(self.upload(Uploading::Complete(complete)), Ok(answer));
+        assert_eq!(self.upload(Uploading::Abort { upload, begun_by: None }), Err(ErrorCode::UploadConflict));
+        let chunks = Arrived::Here(vec![ChunkRef { chunk: part(1, 5), new_copy: Some(copy(1)) }]);
+        let take = TakeChunks { upload, offset: 0, behind: None, chunks };
+        assert_eq!(self.upload(Uploading::Take(take)), Err(ErrorCode::UploadConflict));
+    }
+
+    /// Makes a file of parts that are whole.
+    fn join(&mut self) {
+        let whole = |sent: &Sent| sent.path.is_empty() && sent.size == Some(sent.bytes());
+        let parts: Vec<(u128, Sent)> =
+            self.open.iter().filter(|(_, sent)| whole(sent)).map(|(id, sent)| (*id, sent.clone())).collect();
+        if parts.is_empty() {
+            return;
+        }
+        let upload = UploadId::from_random(self.rng.random());
+        let chunks: Vec<Chunk> = parts.iter().flat_map(|(_, sent)| sent.chunks()).collect();
+        let part =
+            |(id, sent): &(u128, Sent)| JoinedPart { upload: UploadId::from_random(*id), seen: sent.seen() };
+        let join = JoinUploads {
+            upload,
+            file: put("joined", NewContent::Empty),
+            note: String::new(),
+            parts: parts.iter().map(part).collect(),
+            root: content_hash(&chunks),
+        };
+        assert!(matches!(self.upload(Uploading::Join(join)), Ok(Answer::Put { .. })));
+        self.files.insert("joined".into(), chunks);
+        parts.iter().for_each(|(id, _)| drop(self.open.remove(id)));
+    }
+
+    fn abort(&mut self) {
+        let Some((id, _)) = self.any() else { return };
+        let upload = UploadId::from_random(id);
+        assert_eq!(self.upload(Uploading::Abort { upload, begun_by: None }), Ok(Answer::Abandoned));
+        assert_eq!(self.upload(Uploading::Abort { upload, begun_by: None }), Err(ErrorCode::NotFound));
+        self.open.remove(&id);
+    }
+
+    /// Nobody goes on with anything for as long as uploads are kept.
+    fn wait(&mut self) {
+        let until = self.wall_ms + LIFE_MS + 1;
+        while self.wall_ms < until {
+            self.wall_ms = until.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
+            self.op(Op::Tick);
+        }
+        while matches!(self.op(Op::Expire), Reply::Swept { more: true, .. }) {}
+        self.open.clear();
+    }
+
+    pub fn run(&mut self, steps: usize) {
+        for step in 0..steps {
+            match self.rng.random_range(0..40) {
+                0..4 => self.begin(),
+                4..24 => self.send(),
+                24..27 => self.send_nonsense(),
+                27..32 => self.complete(),
+                32..34 => self.come_again(),
+                34 => self.join(),
+                35 => self.abort(),
+                36 => self.wait(),
+                _ => {
+                    let crash = self.rng.random();
+                    self.engine.restart(crash);
+                }
+            }
+            if step % 8 == 0 {
+                self.check();
+            }
+        }
+        self.finish();
+    }
+
+    /// Exactly the right references are there, and what is told of each upload is so.
+    fn check(&mut self) {
+        while matches!(self.op(Op::Drain), Reply::Swept { more: true, .. }) {}
+        audit(self.engine);
+        let mut wanted: BTreeMap<ContentHash, u64> = BTreeMap::new();
+        let files = self.files.values().flatten().copied();
+        for chunk in files.chain(self.open.values().flat_map(Sent::chunks)) {
+            *wanted.entry(chunk.hash).or_default() += 1;
+        }
+        let owned = rows_of::<OwnRow>(&dump(self.engine), Family::Own);
+        let owned = owned.into_iter().map(|(key, own)| (hash_in(&key, 17), own.references));
+        assert_eq!(owned.collect::<BTreeMap<_, _>>(), wanted, "references");
+        let open = &self.open;
+        view(self.engine, |rows| {
+            for (id, sent) in open {
+                let id = UploadId::from_random(*id);
+                let Ok(Found::Open(found)) = find(rows, (&TOKEN).into(), id) else { panic!("{sent:?}") };
+                assert_eq!((found.chunks, found.bytes), (sent.chunks().len() as u32, sent.bytes()));
+                let page = told(rows, (&TOKEN).into(), (id, 0), true).unwrap();
+                assert_eq!((page.chunks, page.next), (sent.chunks(), None));
+            }
+        });
+        for (path, chunks) in &self.files {
+            view(self.engine, |rows| {
+                let wanted = WantedChunks { count: 64, ..WantedChunks::default() };
+                let (entry, located) = query::resolve(rows, &TOKEN, path, wanted).unwrap();
+                assert_eq!(entry.size, bytes_of(chunks), "{path}");
+                assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
+            });
+        }
+    }
+
+    /// With all that is there gone, nothing is left but what waits to be collected.
+    fn finish(&mut self) {
+        self.check();
+        self.wait();
+        for path in std::mem::take(&mut self.files).into_keys() {
+            self.act(delete(&path, false)).unwrap();
+        }
+        self.check();
+        let counters = audit(self.engine);
+        assert_eq!(
+            (counters.references, counters.manifests_unpublished, counters.manifests_draining),
+            (0, 0, 0)
+        );
+    }
+}

@@ -1,0 +1,193 @@
+//! What is kept of encrypted contents (docs/design/encryption.md): the secrets that their keys follow from, what is said of trees, and who reads what others have
+//! encrypted. The secrets are wrapped: whoever has these rows alone can read none.
+
+use std::ops::Range;
+
+use hay_common::encryption::{Encryption, WrappedKey};
+use hay_common::ids::{ContentHash, CopyId, DomainKeyId, NeedleKey, TenantId};
+use serde::{Deserialize, Serialize};
+
+use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
+use super::said;
+use super::values::{Row, Sealed};
+
+/// A secret that keys of contents follow from.
+pub fn domain_key(id: DomainKeyId) -> Key {
+    key(Family::DomainKey, &[id.as_bytes()])
+}
+
+/// The secret in a key of [`domain_key`].
+pub fn domain_key_in(key: &[u8]) -> Option<DomainKeyId> {
+    DomainKeyId::from_slice(key.get(1..)?)
+}
+
+/// That a copy has an encrypted needle of that key.
+pub fn sealed_needle(needle: NeedleKey, copy: CopyId) -> Key {
+    key(Family::SealedNeedle, &[&needle.0.to_be_bytes(), copy.as_bytes()])
+}
+
+/// All copies with encrypted needles of one key.
+pub fn sealed_needles(needle: NeedleKey) -> Range<Key> {
+    under(key(Family::SealedNeedle, &[&needle.0.to_be_bytes()]))
+}
+
+/// The copy in a key of [`sealed_needle`].
+pub fn sealed_copy(key: &[u8]) -> Option<CopyId> {
+    CopyId::from_slice(key.get(1 + ID_BYTES..)?)
+}
+
+/// What is said of the tree of a tenant; `None`: the secret of the cluster.
+pub fn encryption(of: Option<TenantId>) -> Key {
+    key(Family::Encryption, &[of.map_or([0; ID_BYTES], |tenant| *tenant.as_bytes()).as_slice()])
+}
+
+/// With what a tenant reads a content that another has encrypted.
+pub fn opener(tenant: TenantId, hash: &ContentHash) -> Key {
+    key(Family::Opener, &[tenant.as_bytes(), &hash.0])
+}
+
+/// That a tenant reads a content with the secret of another.
+pub fn borrowed(id: DomainKeyId, tenant: TenantId, hash: &ContentHash) -> Key {
+    key(Family::Borrowed, &[id.as_bytes(), tenant.as_bytes(), &hash.0])
+}
+
+/// All that others read with a secret.
+pub fn all_borrowed(id: DomainKeyId) -> Range<Key> {
+    under(key(Family::Borrowed, &[id.as_bytes()]))
+}
+
+/// The parts of a key of [`borrowed`].
+pub fn borrowed_in(key: &[u8]) -> Option<(DomainKeyId, TenantId, ContentHash)> {
+    let (id, rest) = key.get(1..)?.split_at_checked(ID_BYTES)?;
+    let (tenant, hash) = rest.split_at_checked(ID_BYTES)?;
+    let hash = ContentHash::from_slice(hash).filter(|_| hash.len() == HASH_BYTES)?;
+    Some((DomainKeyId::from_slice(id)?, TenantId::from_slice(tenant)?, hash))
+}
+
+/// A secret that keys of contents follow from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DomainKeyRow {
+    /// Whose contents; `None`: all of the cluster that are to share copies.
+    pub of: Option<TenantId>,
+    /// The name of the master key that opens it.
+    pub master: String,
+    /// The secret, wrapped.
+    pub secret: Sealed,
+    /// When it was made, in ms.
+    pub created_ms: u64,
+    /// Its tenant is gone. It goes when nobody reads anything with it any more.
+    pub is_retired: bool,
+}
+
+impl DomainKeyRow {
+    /// As gateways get it.
+    pub fn wrapped(self, id: DomainKeyId) -> WrappedKey {
+        WrappedKey { id, master: self.master, secret: self.secret.0 }
+    }
+}
+
+/// How contents of a tree are kept.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct EncryptionRow {
+    /// The tenant's secret, once there is one.
+    pub key: Option<DomainKeyId>,
+    /// What is said of directories, in the order of their paths.
+    pub directories: Vec<Said>,
+}
+
+/// How contents are kept that come to a directory.
+pub type Said = said::Said<Encryption>;
+
+/// With what a tenant reads a content that another has encrypted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenerRow {
+    /// The secret.
+    pub by: DomainKeyId,
+    /// The content's key, wrapped with it. Empty: it follows from the secret.
+    pub content_key: Sealed,
+}
+
+/// What an encrypted needle holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedNeedleRow {
+    /// The content.
+    pub hash: ContentHash,
+}
+
+impl Row for DomainKeyRow {
+    const NAME: &'static str = "domain-key";
+}
+
+impl Row for EncryptionRow {
+    const NAME: &'static str = "encryption";
+}
+
+impl Row for OpenerRow {
+    const NAME: &'static str = "opener";
+}
+
+impl Row for SealedNeedleRow {
+    const NAME: &'static str = "sealed-needle";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const K: &str = "3333333333334333b333333333333333";
+    const T: &str = "2222222222224222a222222222222222";
+
+    fn hex(bytes: impl AsRef<[u8]>) -> String {
+        bytes.as_ref().iter().map(|b| format!("{b:02x}")).collect()
+    }
+
+    fn ids() -> (DomainKeyId, TenantId, CopyId, ContentHash) {
+        let same = |digit: u128| u128::MAX / 15 * digit;
+        (
+            DomainKeyId::from_random(same(3)),
+            TenantId::from_random(same(2)),
+            CopyId::from_random(same(2)),
+            ContentHash([0xab; 32]),
+        )
+    }
+
+    #[test]
+    fn golden_keys_of_encryption() {
+        let (id, tenant, copy, hash) = ids();
+        let h = "ab".repeat(32);
+        let one = domain_key(id);
+        assert_eq!((hex(&one), domain_key_in(&one)), (format!("70{K}"), Some(id)));
+        let one = sealed_needle(NeedleKey(258), copy);
+        assert_eq!((hex(&one), sealed_copy(&one)), (format!("71{}0102{T}", "00".repeat(14)), Some(copy)));
+        assert!(
+            sealed_needles(NeedleKey(258)).contains(&one) && !sealed_needles(NeedleKey(3)).contains(&one)
+        );
+        assert_eq!(hex(encryption(Some(tenant))), format!("72{T}"));
+        assert_eq!(hex(encryption(None)), format!("72{}", "00".repeat(16)));
+        assert_eq!(hex(opener(tenant, &hash)), format!("73{T}{h}"));
+        let one = borrowed(id, tenant, &hash);
+        assert_eq!((hex(&one), borrowed_in(&one)), (format!("76{K}{T}{h}"), Some((id, tenant, hash))));
+        assert!(all_borrowed(id).contains(&one));
+    }
+
+    #[test]
+    fn golden_rows_of_encryption() {
+        fn check<R: Row + PartialEq + std::fmt::Debug>(row: R, expected: &str) {
+            assert_eq!(hex(row.encode()), expected.replace(' ', ""));
+            assert_eq!(R::decode(&row.encode()), Ok(row));
+        }
+        let (id, tenant, _, hash) = ids();
+        let (master, secret) = ("ab".to_owned(), Sealed(vec![1, 2]));
+        let row = DomainKeyRow { of: Some(tenant), master, secret, created_ms: 5, is_retired: false };
+        check(row.clone(), &format!("01 0110{T} 026162 020102 05 00"));
+        check(DomainKeyRow { of: None, is_retired: true, ..row }, "01 00 026162 020102 05 01");
+        let said = Said { path: "a/".to_owned(), how: Encryption::Tenant, set_ms: 7 };
+        check(EncryptionRow::default(), "01 00 00");
+        check(
+            EncryptionRow { key: Some(id), directories: vec![said] },
+            &format!("01 0110{K} 01 02612f 02 07"),
+        );
+        check(OpenerRow { by: id, content_key: Sealed(vec![9]) }, &format!("01 10{K} 0109"));
+        check(SealedNeedleRow { hash }, &format!("01 {}", "ab".repeat(32)));
+    }
+}

@@ -1,0 +1,270 @@
+//! What is kept of permissions: relationship tuples, from their objects and from their subjects. See [`super::keys`].
+//!
+//! ```text
+//! Grant     │ tenant of the object │ object │ relation │ subject                → GrantRow
+//! Held      │ tenant of the subject │ tenant of the object │ subject │ relation │ object → HeldRow
+//! GrantEnds │ ms │ the front of a key of Grant without its family               → nothing: what begins so goes then
+//!
+//! object: kind (1), id (16)    relation: 1    subject: 0 everybody │ 1 set: object, relation │ 2 object │ 3 principal: id
+//! ```
+
+use std::ops::Range;
+
+use hay_common::ids::{PrincipalId, TenantId};
+use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::keys::{Family, ID_BYTES, Key, under};
+use super::values::Row;
+
+/// Whose subject everybody is.
+pub const NOBODYS: TenantId = TenantId(Uuid::nil());
+
+/// A tuple.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantRow {
+    /// It holds only before this moment, in ms.
+    pub expires_ms: Option<u64>,
+    /// When it was made, in ms.
+    pub made_ms: u64,
+    /// By whom.
+    pub by: PrincipalId,
+    /// The tenant of its subject: [`NOBODYS`] for everybody.
+    pub holder: TenantId,
+    /// Where the object was then.
+    pub path: String,
+}
+
+impl Row for GrantRow {
+    const NAME: &'static str = "grant";
+}
+
+/// The same tuple from its subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldRow {
+    /// As in [`GrantRow`].
+    pub expires_ms: Option<u64>,
+}
+
+impl Row for HeldRow {
+    const NAME: &'static str = "held-grant";
+}
+
+fn push_object(key: &mut Key, object: &Object) {
+    key.push(object.kind as u8);
+    key.extend_from_slice(&object.id.0);
+}
+
+fn push_subject(key: &mut Key, subject: &Subject) {
+    match subject {
+        Subject::Everybody => key.push(0),
+        Subject::Set(set) => {
+            key.push(1);
+            push_object(key, &set.object);
+            key.push(set.relation.0);
+        }
+        Subject::Object(object) => {
+            key.push(2);
+            push_object(key, object);
+        }
+        Subject::Principal(id) => {
+            key.push(3);
+            key.extend_from_slice(&id.0);
+        }
+    }
+}
+
+fn of_object(tenant: TenantId, object: &Object) -> Key {
+    let mut key = vec![Family::Grant as u8];
+    key.extend_from_slice(tenant.as_bytes());
+    push_object(&mut key, object);
+    key
+}
+
+/// A tuple of an object of `tenant`.
+pub fn grant(tenant: TenantId, tuple: &Tuple) -> Key {
+    let mut key = of_object(tenant, &tuple.of.object);
+    key.push(tuple.of.relation.0);
+    push_subject(&mut key, &tuple.subject);
+    key
+}
+
+/// All tuples of an object.
+pub fn grants_on(tenant: TenantId, object: &Object) -> Range<Key> {
+    under(of_object(tenant, object))
+}
+
+/// All tuples of a tenant's files and directories.
+pub fn grants_on_entries(tenant: TenantId) -> Range<Key> {
+    under([grants_in(tenant).start.as_slice(), &[Kind::Entry as u8]].concat())
+}
+
+/// All tuples of a tenant's objects.
+pub fn grants_in(tenant: TenantId) -> Range<Key> {
+    under([&[Family::Grant as u8][..], tenant.as_bytes()].concat())
+}
+
+/// The tenant and the tuple in a key of [`grant`].
+pub fn granted(key: &[u8]) -> Option<(TenantId, Tuple)> {
+    let (tenant, mut rest) = key.get(1..)?.split_at_checked(ID_BYTES)?;
+    let of = take_set(&mut rest)?;
+    let subject = take_subject(&mut rest)?;
+    rest.is_empty().then_some((TenantId::from_slice(tenant)?, Tuple { of, subject }))
+}
+
+/// The same tuple, found from its subject, which is one of `holder`.
+pub fn held(holder: TenantId, tenant: TenantId, tuple: &Tuple) -> Key {
+    let mut key = held_by(holder, tenant, &tuple.subject).start;
+    key.push(tuple.of.relation.0);
+    push_object(&mut key, &tuple.of.object);
+    key
+}
+
+/// All that a subject of `holder` has in the tree of `tenant`, the strongest relation first.
+pub fn held_by(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<Key> {
+    let mut key = vec![Family::Held as u8];
+    key.extend_from_slice(holder.as_bytes());
+    key.extend_from_slice(tenant.as_bytes());
+    push_subject(&mut key, subject);
+    under(key)
+}
+
+/// The groups of a tenant that name one of its subjects as their member.
+pub fn memberships(home: TenantId, subject: &Subject) -> Range<Key> {
+    under([held_by(home, home, subject).start.as_slice(), &[Relation::MEMBER.0]].concat())
+}
+
+/// All that subjects of a tenant have anywhere.
+pub fn held_from(holder: TenantId) -> Range<Key> {
+    under([&[Family::Held as u8][..], holder.as_bytes()].concat())
+}
+
+/// The tenant of the object, and the tuple, in a key of [`held`].
+pub fn holding(key: &[u8]) -> Option<(TenantId, Tuple)> {
+    let (tenant, mut rest) = key.get(1 + ID_BYTES..)?.split_at_checked(ID_BYTES)?;
+    let subject = take_subject(&mut rest)?;
+    let relation = Relation(take(&mut rest)?);
+    let object = take_object(&mut rest)?;
+    let tuple = Tuple { of: Userset { object, relation }, subject };
+    rest.is_empty().then_some((TenantId::from_slice(tenant)?, tuple))
+}
+
+/// That everything goes at `ms` whose key of [`grant`] begins with `front`.
+pub fn grants_end(ms: u64, front: &[u8]) -> Key {
+    let mut key = vec![Family::GrantEnds as u8];
+    key.extend_from_slice(&ms.to_be_bytes());
+    key.extend_from_slice(front.get(1..).unwrap_or_default());
+    key
+}
+
+/// What goes by a key of [`grants_end`].
+pub fn ending(key: &[u8]) -> Option<Range<Key>> {
+    Some(under([&[Family::Grant as u8][..], key.get(1 + 8..)?].concat()))
+}
+
+fn take(rest: &mut &[u8]) -> Option<u8> {
+    let (first, behind) = rest.split_first()?;
+    *rest = behind;
+    Some(*first)
+}
+
+fn take_id(rest: &mut &[u8]) -> Option<Id> {
+    let (id, behind) = rest.split_first_chunk()?;
+    *rest = behind;
+    Some(Id(*id))
+}
+
+fn take_object(rest: &mut &[u8]) -> Option<Object> {
+    let kind = Kind::from_number(take(rest)?)?;
+    Some(Object { kind, id: take_id(rest)? })
+}
+
+fn take_set(rest: &mut &[u8]) -> Option<Userset> {
+    let object = take_object(rest)?;
+    Some(Userset { object, relation: Relation(take(rest)?) })
+}
+
+fn take_subject(rest: &mut &[u8]) -> Option<Subject> {
+    Some(match take(rest)? {
+        0 => Subject::Everybody,
+        1 => Subject::Set(take_set(rest)?),
+        2 => Subject::Object(take_object(rest)?),
+        3 => Subject::Principal(take_id(rest)?),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::ids::{EntryId, SessionId};
+
+    use super::*;
+    use crate::command::{Action, ClientCommand, Op, Proposal, TokenHash};
+    use crate::permissions::{Grantee, Permit, PermitChange};
+
+    const T: &str = "11111111111141119111111111111111";
+    const M: &str = "2222222222224222a222222222222222";
+
+    fn ids() -> (TenantId, EntryId) {
+        let repeated = |digit: u128| u128::MAX / 15 * digit;
+        (TenantId::from_random(repeated(1)), EntryId::from_random(repeated(2)))
+    }
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|b| format!("{b:02x}")).collect()
+    }
+
+    #[test]
+    fn golden_tuples() {
+        let (tenant, entry) = ids();
+        let object = Object { kind: Kind::Entry, id: Id(*entry.as_bytes()) };
+        let of = Userset { object, relation: Relation::VIEWER };
+        let members = Object { kind: Kind::Tenant, id: Id(*tenant.as_bytes()) };
+        let members = Userset { object: members, relation: Relation::MEMBER };
+        for (subject, expected) in [
+            (Subject::Everybody, "00".to_owned()),
+            (Subject::Set(members), format!("0102{T}02")),
+            (Subject::Object(object), format!("0201{M}")),
+            (Subject::Principal(object.id), format!("03{M}")),
+        ] {
+            let tuple = Tuple { of, subject };
+            let key = grant(tenant, &tuple);
+            assert_eq!(hex(&key), format!("50{T}01{M}05{expected}"));
+            assert_eq!(granted(&key), Some((tenant, tuple)));
+            assert!(grants_on(tenant, &object).contains(&key) && grants_in(tenant).contains(&key));
+            let held = held(NOBODYS, tenant, &tuple);
+            assert_eq!(hex(&held), format!("51{:032}{T}{expected}0501{M}", 0));
+            assert_eq!(holding(&held), Some((tenant, tuple)));
+            assert!(held_by(NOBODYS, tenant, &subject).contains(&held) && held_from(NOBODYS).contains(&held));
+            let ends = grants_end(258, &key);
+            assert_eq!(hex(&ends), format!("520000000000000102{T}01{M}05{expected}"));
+            assert!(ending(&ends).unwrap().contains(&key));
+            for cut in 0..key.len() {
+                assert!(
+                    granted(&key[..cut]).is_none() && holding(&held[..cut]).is_none(),
+                    "{subject:?} at {cut}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn golden_grants() {
+        let (tenant, entry) = ids();
+        let by = PrincipalId(entry.0);
+        let row = GrantRow { expires_ms: Some(300), made_ms: 5, by, holder: tenant, path: "a".into() };
+        assert_eq!(hex(&row.encode()), format!("0101ac020510{M}10{T}0161"));
+        assert_eq!(GrantRow::decode(&row.encode()), Ok(row));
+        assert_eq!(hex(&HeldRow { expires_ms: None }.encode()), "0100");
+        let change = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: None };
+        let to = Grantee::Tenant { name: "b".into() };
+        let action = Action::Permit(Permit { path: "a".into(), to, change, idempotency: None });
+        let command =
+            ClientCommand { token: TokenHash([0xab; 32]), session: SessionId(entry.0), sequence: 7, action };
+        let command = Proposal { wall_ms: 5, op: Op::Client(command) };
+        let expected = format!("010500{}10{M}07 09 0161 010162 000500 00", "ab".repeat(32)).replace(' ', "");
+        assert_eq!(hex(&command.encode()), expected);
+        assert_eq!(Proposal::decode(&command.encode()), Ok(command));
+    }
+}

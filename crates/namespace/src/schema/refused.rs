@@ -1,0 +1,72 @@
+//! How much came of late with uploads that were refused, or broke off (docs/design/gateway-and-rpc.md).
+
+use hay_common::ids::TenantId;
+use serde::{Deserialize, Serialize};
+
+use super::keys::{Family, Key, key};
+use super::values::Row;
+use crate::limits::REFUSED_COUNTED;
+
+/// What came so to the tree of a tenant.
+pub fn refused(tenant: TenantId) -> Key {
+    key(Family::Refused, &[tenant.as_bytes()])
+}
+
+/// Bytes that no file has, by when they came: those of a span of time, and of the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RefusedRow {
+    /// When the span began, in log time.
+    pub since_ms: u64,
+    /// In it.
+    pub bytes: u64,
+    /// In the one before.
+    pub before: u64,
+}
+
+impl RefusedRow {
+    /// The same at a later moment: what is older than two spans counts no more.
+    #[must_use]
+    pub fn at(self, log_ms: u64) -> Self {
+        let span_ms = REFUSED_COUNTED.as_millis() as u64;
+        match log_ms.saturating_sub(self.since_ms) / span_ms {
+            0 => self,
+            1 => Self { since_ms: self.since_ms + span_ms, bytes: 0, before: self.bytes },
+            _ => Self { since_ms: log_ms, bytes: 0, before: 0 },
+        }
+    }
+
+    /// All that counts.
+    pub fn sum(&self) -> u64 {
+        self.bytes.saturating_add(self.before)
+    }
+}
+
+impl Row for RefusedRow {
+    const NAME: &'static str = "refused";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes_of_what_was_refused() {
+        let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
+        let tenant = TenantId::from_random(u128::MAX / 15 * 2);
+        assert_eq!(hex(refused(tenant)), "842222222222224222a222222222222222");
+        let row = RefusedRow { since_ms: 300, bytes: 5, before: 301 };
+        assert_eq!(hex(row.encode()), "01ac0205ad02");
+        assert_eq!(RefusedRow::decode(&row.encode()), Ok(row));
+    }
+
+    #[test]
+    fn what_was_refused_counts_for_a_while() {
+        let span_ms = REFUSED_COUNTED.as_millis() as u64;
+        let row = RefusedRow { since_ms: 7, bytes: 5, before: 3 };
+        for (ms, sum) in
+            [(0, 8), (7, 8), (6 + span_ms, 8), (7 + span_ms, 5), (7 + 2 * span_ms, 0), (u64::MAX, 0)]
+        {
+            assert_eq!(row.at(ms).sum(), sum, "after {ms} ms");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! What a tenant shares, for itself.
+
+use hay_common::ids::ShareId;
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+
+use crate::apply::{Applied, may_write};
+use crate::command::Caller;
+use crate::permissions::enter;
+use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::schema::keys::Family;
+use crate::schema::shares::{self, ShareRow};
+use crate::schema::values::Row;
+
+/// A page of the shares of a caller's tenant after the one of id `after`, in the order of their ids; and whether there are more.
+///
+/// # Errors
+/// `unauthenticated`; `forbidden` to keys that may only read; `not_found` to guests.
+pub fn list(
+    rows: &dyn Rows,
+    caller: Caller,
+    after: Option<ShareId>,
+    limit: usize,
+) -> Applied<(Vec<(ShareId, ShareRow)>, bool)> {
+    let who = enter(rows, caller)?;
+    may_write(&who)?;
+    let tenant = who.tenant;
+    let limit = if limit == 0 { LIST_PAGE_DEFAULT } else { limit.min(LIST_PAGE_MAX) };
+    let mut range = shares::shares(tenant);
+    if let Some(after) = after {
+        range.start = [shares::share(tenant, after).as_slice(), &[0]].concat();
+    }
+    let (mut found, mut more) = (Vec::new(), false);
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        if found.len() == limit {
+            more = true;
+            return Ok(Walk::Stop);
+        }
+        let id = shares::share_in(key).ok_or_else(|| RowsError::cut_short(Family::Share))?;
+        found.push((id, ShareRow::decode(value)?));
+        Ok(Walk::On)
+    })?;
+    Ok((found, more))
+}

@@ -1,0 +1,45 @@
+//! What is granted inside of a shared namespace.
+
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+
+use super::{is_space, member_of};
+use crate::apply::{Applied, refuse};
+use crate::limits::DELETE_BATCH_MAX;
+use crate::permissions::{Grantee, held_in};
+use crate::rows::{Order, Rows, keys_of};
+
+/// Whether something may be granted, or revoked, at a path of a tree. In a space there are members alone, and on its root only what says that they are:
+/// so whoever is a member no longer has nothing there.
+///
+/// # Errors
+/// `invalid_argument` in a space, where it is not so; `too_large`.
+pub(crate) fn may_grant(
+    rows: &dyn Rows,
+    (tree, path): (TenantId, &str),
+    to: &Grantee,
+    grants_to: Option<TenantId>,
+) -> Applied<()> {
+    if !is_space(rows, tree)? {
+        return Ok(());
+    }
+    if path.is_empty() {
+        let text =
+            "who belongs to a shared namespace is changed by `hay namespace add-member` and `remove-member`";
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    let Some(holder) = grants_to else { return Ok(()) };
+    let is_member = member_of(rows, tree, holder)?.is_some_and(|row| row.has_joined);
+    if !matches!(to, Grantee::Tenant { .. }) || !is_member {
+        let text = "in a shared namespace something is granted to the tenants that belong to it. What a member's users may do there is granted in that \
+                    tenant's own tree, on the path of the namespace";
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    // All of it goes in the commit in which the tenant leaves.
+    if keys_of(rows, &held_in(tree, holder), Order::Forward, DELETE_BATCH_MAX)?.len() >= DELETE_BATCH_MAX {
+        let text =
+            format!("{DELETE_BATCH_MAX} permissions name that tenant in the shared namespace: revoke some");
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    Ok(())
+}

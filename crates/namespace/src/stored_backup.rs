@@ -1,0 +1,156 @@
+//! Backups that stand in volumes. Their needles are recorded as copies that no tenant has: so nobody takes them for strays, and when a
+//! backup is not kept any more they are condemned, and deleted like any others.
+//!
+//! They are not pinned by other backups, as what tenants had is: nothing but a restore ever reads them.
+
+use std::ops::Range;
+
+use hay_common::backup::BackupPart;
+use hay_common::ids::{BackupId, ContentHash, CopyId};
+use hay_common::model::{Copy, CopyState, Location};
+
+use super::apply::Context;
+use super::backup::backups;
+use super::command::Reply;
+use super::rows::{Order, Rows, RowsError, Walk, first, read};
+use crate::limits::SESSION_TTL;
+use crate::schema::keys::{self, Family, Key};
+use crate::schema::values::{BackupRow, CollectedRow, CondemnedRow, CopyRow, Row};
+
+/// Records where a part of a backup stands. `done: 0`: the backup is not kept, or was begun so long ago that what was stored for it
+/// may have been deleted as a stray.
+pub(super) fn store(
+    context: &mut Context<'_, '_>,
+    id: BackupId,
+    number: u32,
+    copy: &Copy,
+) -> Result<Reply, RowsError> {
+    let refused = Reply::Swept { done: 0, more: false };
+    let Some(backup) = context.read::<BackupRow>(&keys::backup(id))? else { return Ok(refused) };
+    let until_ms = backup.since_ms.saturating_add(SESSION_TTL.as_millis() as u64);
+    let is_stored = copy.state == CopyState::Live && matches!(copy.location, Location::Volume { .. });
+    if context.log_ms >= until_ms || !is_stored {
+        return Ok(refused);
+    }
+    let key = keys::copy(&BackupPart::new(id, number).hash(), copy.id);
+    if !context.exists(&key)? {
+        context.batch.put(key, &CopyRow { copy: *copy, key: None });
+        context.count(|c| {
+            c.copies += 1;
+            c.copy_bytes += u64::from(copy.stored_bytes);
+        })?;
+    }
+    Ok(Reply::Swept { done: 1, more: false })
+}
+
+/// Whether all of a backup stands in volumes: its first part is stored last.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn is_in_volumes(rows: &dyn Rows, id: BackupId) -> Result<bool, RowsError> {
+    Ok(first(rows, &keys::copies(&BackupPart::new(id, 0).hash()), Order::Forward)?.is_some())
+}
+
+/// Whether a copy is a part of a backup that is kept.
+///
+/// # Errors
+/// When rows can't be read.
+pub fn is_part_of_kept(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
+    if BackupPart::of_hash(hash).is_none() {
+        return Ok(false);
+    }
+    Ok(read::<CopyRow>(rows, &keys::copy(hash, copy))?
+        .is_some_and(|row| row.copy.state != CopyState::Condemned))
+}
+
+/// Condemns parts of backups that are not kept any more, at most `left`, which it counts down.
+pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
+    let mut rest = keys::backup_parts(None);
+    if first(context.batch, &rest, Order::Forward)?.is_none() {
+        return Ok(());
+    }
+    let kept: Vec<u64> =
+        backups(context.batch)?.iter().map(|kept| BackupPart::new(kept.id, 0).backup).collect();
+    while *left > 0 {
+        let Some((key, _)) = first(context.batch, &rest, Order::Forward)? else { return Ok(()) };
+        let Some(part) = BackupPart::of_hash(&hash_in(&key)?) else {
+            // A content, whose name begins so by chance.
+            rest.start = keys::copies(&hash_in(&key)?).end;
+            continue;
+        };
+        rest.start = keys::backup_parts(Some(part)).end;
+        if !kept.contains(&part.backup) {
+            condemn(context, part, left)?;
+        }
+    }
+    Ok(())
+}
+
+fn hash_in(key: &[u8]) -> Result<ContentHash, RowsError> {
+    keys::copy_in(key).map(|(hash, _)| hash).ok_or_else(|| RowsError::cut_short(Family::Copy))
+}
+
+/// The parts among the copies of `range`, in `order`, until `visit` has enough. What is called like a part by chance is none.
+fn each_part(
+    rows: &dyn Rows,
+    range: &Range<Key>,
+    order: Order,
+    visit: &mut dyn FnMut(&[u8], CopyRow) -> Walk,
+) -> Result<(), RowsError> {
+    rows.walk(range, order, &mut |key, value| match BackupPart::of_hash(&hash_in(key)?) {
+        Some(_) => Ok(visit(key, CopyRow::decode(value)?)),
+        None => Ok(Walk::On),
+    })
+}
+
+/// The first part of a backup, before `last`, that is not condemned with all its copies. They are condemned in their order, so what is
+/// before it need not be looked at: of a large backup that is much.
+fn first_left(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsError> {
+    let (mut from, mut to) = (0, last.number);
+    while from < to {
+        let number = from + (to - from) / 2;
+        let mut is_left = false;
+        let copies = keys::copies(&BackupPart { number, ..last }.hash());
+        each_part(rows, &copies, Order::Forward, &mut |_, row| {
+            is_left = row.copy.state != CopyState::Condemned;
+            if is_left { Walk::Stop } else { Walk::On }
+        })?;
+        if is_left { to = number } else { from = number + 1 }
+    }
+    Ok(BackupPart { number: from, ..last })
+}
+
+/// Condemns the parts of the backup that `part` is of, in their order.
+fn condemn(context: &mut Context<'_, '_>, part: BackupPart, left: &mut usize) -> Result<(), RowsError> {
+    let mut parts = keys::backup_parts(Some(part));
+    // None comes any more. So where the last one is condemned all are, and only wait for their volumes.
+    let mut last = None;
+    each_part(context.batch, &parts, Order::Reverse, &mut |key, row| {
+        let is_left = row.copy.state != CopyState::Condemned;
+        last = keys::copy_in(key).filter(|_| is_left).and_then(|(hash, _)| BackupPart::of_hash(&hash));
+        Walk::Stop
+    })?;
+    let Some(last) = last else { return Ok(()) };
+    parts.start = keys::copies(&first_left(context.batch, last)?.hash()).start;
+    let mut found: Vec<(Key, CopyRow)> = Vec::new();
+    let max = *left;
+    each_part(context.batch, &parts, Order::Forward, &mut |key, row| {
+        if row.copy.state != CopyState::Condemned {
+            found.push((key.to_vec(), row));
+        }
+        if found.len() < max { Walk::On } else { Walk::Stop }
+    })?;
+    *left -= found.len();
+    let mut collected: CollectedRow = context.read(&keys::collected())?.unwrap_or_default();
+    for (key, mut row) in found {
+        let Location::Volume { volume, cookie } = row.copy.location else { continue };
+        row.copy.state = CopyState::Condemned;
+        let condemned = keys::condemned(volume, &hash_in(&key)?, row.copy.id);
+        context.batch.put(condemned, &CondemnedRow { cookie, since_ms: context.log_ms });
+        context.batch.put(key, &row);
+        collected.condemned += 1;
+        collected.condemned_bytes += u64::from(row.copy.stored_bytes);
+    }
+    context.batch.put(keys::collected(), &collected);
+    Ok(())
+}

@@ -1,0 +1,154 @@
+//! What the background does, a bounded piece at a time: drop references of manifests that nothing counts on, forget
+//! what is over. Each piece leaves rows from which the next goes on, so a crash between two costs nothing.
+
+use hay_common::ids::{ManifestId, SessionId, TenantId};
+
+use super::apply::Context;
+use super::command::Reply;
+use super::rows::{Order, Rows, RowsError, Walk, keys_of};
+use super::{backup, content, manifest, permissions, stored_backup, uploads};
+use crate::limits::{DRAIN_BATCH_MAX, EXPIRE_BATCH_MAX};
+use crate::schema::keys::{self, Family, Key};
+use crate::schema::leaves::Part;
+use crate::schema::values::{ManifestRow, ManifestState, Row};
+
+/// Drops references of draining manifests.
+pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
+    let queue = keys::all(Family::DrainQueue);
+    let waiting = keys_of(context.batch, &queue, Order::Forward, DRAIN_BATCH_MAX + 1)?;
+    let mut done = 0;
+    let mut more = waiting.len() > DRAIN_BATCH_MAX;
+    for key in waiting {
+        if done >= DRAIN_BATCH_MAX {
+            more = true;
+            break;
+        }
+        let (tenant, id) =
+            keys::timed_manifest(&key).ok_or_else(|| RowsError::cut_short(Family::DrainQueue))?;
+        let Dropped { parts, has_leaves, is_empty } = drain_one(context, tenant, id, DRAIN_BATCH_MAX - done)?;
+        // An empty manifest counts too, so that the command is bounded.
+        done += parts.max(1);
+        // No other file may have had them, and their turn comes now.
+        more |= has_leaves;
+        if is_empty {
+            context.batch.remove(key);
+            context.batch.remove(keys::manifest(tenant, id));
+            context.count(|c| c.manifests_draining = c.manifests_draining.saturating_sub(1))?;
+        } else {
+            more = true;
+        }
+    }
+    Ok(Reply::Swept { done: done as u64, more })
+}
+
+/// What went of a manifest.
+struct Dropped {
+    /// References to chunks and leaves.
+    parts: usize,
+    has_leaves: bool,
+    /// Whether none is left.
+    is_empty: bool,
+}
+
+/// Drops whole rows of references until `budget` is reached.
+fn drain_one(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    id: ManifestId,
+    budget: usize,
+) -> Result<Dropped, RowsError> {
+    let mut rows: Vec<(Key, Part)> = Vec::new();
+    let mut dropped = Dropped { parts: 0, has_leaves: false, is_empty: true };
+    context.batch.walk(&keys::all_refs(tenant, id), Order::Forward, &mut |key, value| {
+        if dropped.parts >= budget {
+            dropped.is_empty = false;
+            return Ok(Walk::Stop);
+        }
+        let part = Part::decode(value)?;
+        dropped.parts += match &part {
+            Part::Chunks(row) => row.chunks.len(),
+            Part::Leaf(_) => 1,
+        };
+        rows.push((key.to_vec(), part));
+        Ok(Walk::On)
+    })?;
+    for (key, part) in rows {
+        match part {
+            Part::Chunks(row) => {
+                for chunk in &row.chunks {
+                    content::release(context, tenant, &chunk.hash)?;
+                }
+            }
+            Part::Leaf(row) => {
+                dropped.has_leaves = true;
+                manifest::release(context, tenant, row.leaf)?;
+            }
+        }
+        context.batch.remove(key);
+    }
+    Ok(dropped)
+}
+
+/// Forgets sessions, answers and unpublished manifests whose time is over.
+pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
+    let mut left = EXPIRE_BATCH_MAX;
+    backup::expire(context)?;
+    stored_backup::expire(context, &mut left)?;
+    expire_idempotency(context, &mut left)?;
+    expire_manifests(context, &mut left)?;
+    expire_sessions(context, &mut left)?;
+    uploads::expire(context, &mut left)?;
+    permissions::expire(context, &mut left)?;
+    Ok(Reply::Swept { done: (EXPIRE_BATCH_MAX - left) as u64, more: left == 0 })
+}
+
+fn over(context: &Context<'_, '_>, family: Family, max: usize) -> Result<Vec<Key>, RowsError> {
+    keys_of(context.batch, &keys::until(family, context.log_ms), Order::Forward, max)
+}
+
+fn expire_idempotency(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
+    for key in over(context, Family::IdempotencyExpiry, *left)? {
+        let row = keys::expiring_idempotency(&key)
+            .ok_or_else(|| RowsError::cut_short(Family::IdempotencyExpiry))?;
+        context.batch.remove(row);
+        context.batch.remove(key);
+        *left -= 1;
+    }
+    Ok(())
+}
+
+fn expire_manifests(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
+    for key in over(context, Family::ManifestExpiry, *left)? {
+        let (tenant, id) =
+            keys::timed_manifest(&key).ok_or_else(|| RowsError::cut_short(Family::ManifestExpiry))?;
+        *left -= 1;
+        match context.read::<ManifestRow>(&keys::manifest(tenant, id))?.map(|row| row.state) {
+            Some(ManifestState::Unpublished { expires_ms, .. }) if expires_ms <= context.log_ms => {
+                manifest::give_up(context, tenant, id, expires_ms)?;
+            }
+            Some(_) | None => context.batch.remove(key),
+        }
+    }
+    Ok(())
+}
+
+fn expire_sessions(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
+    for key in over(context, Family::SessionExpiry, *left)? {
+        let id: SessionId =
+            keys::expiring_session(&key).ok_or_else(|| RowsError::cut_short(Family::SessionExpiry))?;
+        let answers = keys_of(context.batch, &keys::answers(id), Order::Forward, *left)?;
+        *left -= answers.len();
+        for answer in answers {
+            context.batch.remove(answer);
+        }
+        // The session goes last: while it is there, its answers are found again.
+        if *left == 0 {
+            return Ok(());
+        }
+        context.batch.remove(keys::session(id));
+        context.batch.remove(key);
+        context.count(|c| c.sessions = c.sessions.saturating_sub(1))?;
+        *left -= 1;
+    }
+    Ok(())
+}

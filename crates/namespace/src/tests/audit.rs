@@ -1,0 +1,143 @@
+//! The audit log: what is found when its rows are changed, and who sees what.
+
+use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
+
+use super::*;
+use crate::audit::query::{AuditQuery, audit as log_of};
+use crate::model::audited::{Office, keeps_an_audit_log, other, verified};
+use crate::schema::keys::Family;
+
+#[test]
+fn what_is_done_is_told_in_the_same_command() {
+    keeps_an_audit_log(&mut MemoryRows::new());
+}
+
+/// Rows with some records, and the chain that has most of them.
+fn rows() -> (MemoryRows, Chain) {
+    let mut rows = MemoryRows::new();
+    let mut office = Office::open(&mut rows);
+    for n in 1..=6 {
+        let quota = Quota { hard_bytes: Some(n), ..Quota::default() };
+        office.change(Change::SetQuota { tenant: other(7), quota }).unwrap();
+    }
+    office.refuse(None, 5, 100);
+    (rows, Chain { tenant: other(7), stream: Stream::Deeds })
+}
+
+#[test]
+fn rows_that_were_changed_on_the_disk_are_found() {
+    let (whole, chain) = rows();
+    let fault = |rows: &MemoryRows| {
+        let mut log = verified(rows, 2);
+        let found = log.remove(&chain).unwrap().err();
+        assert!(log.values().all(Result::is_ok), "the others are whole");
+        found
+    };
+    assert_eq!(fault(&whole), None);
+    let key = |number| keys::audit_record(chain, number);
+    for number in 1..=6 {
+        for byte in 0..whole[&key(number)].len() {
+            let mut rows = whole.clone();
+            rows.get_mut(&key(number)).unwrap()[byte] ^= 1;
+            // When it was written stands in the record, too; that it can be read tells nobody that it is right.
+            let is_time = (1..7).contains(&byte);
+            let found = fault(&rows);
+            assert!(
+                found == Some(Fault::Changed(number)) || (is_time && found.is_none()),
+                "{number}, {byte}: {found:?}"
+            );
+        }
+        let mut rows = whole.clone();
+        let removed = rows.remove(&key(number)).unwrap();
+        let wanted = if number == 6 { Fault::CutOff(6) } else { Fault::Removed(number) };
+        assert_eq!(fault(&rows), Some(wanted));
+        if number > 1 {
+            let before = rows.insert(key(number - 1), removed).unwrap();
+            rows.insert(key(number), before);
+            assert_eq!(fault(&rows), Some(Fault::Reordered(number - 1)));
+        }
+    }
+    let mut rows = whole.clone();
+    let all = key(0)..key(u64::MAX);
+    rows.retain(|key, _| !all.contains(key));
+    assert_eq!(fault(&rows), Some(Fault::CutOff(1)));
+}
+
+#[test]
+fn a_tenant_sees_its_own_part_and_an_administrator_all() {
+    let (rows, chain) = rows();
+    let seen = |token: &TokenHash, wanted: AuditQuery| match log_of(&rows, token, &wanted) {
+        Ok(page) => {
+            let part = |part: hay_common::audit::Part| (part.chain.tenant, part.records.len());
+            Ok(page.parts.into_iter().map(part).filter(|(_, records)| *records > 0).collect::<Vec<_>>())
+        }
+        Err(Refusal::Failure(failure)) => Err(failure.code),
+        Err(Refusal::Rows(error)) => panic!("{error}"),
+    };
+    let of = |tenant| AuditQuery { tenant: Some(tenant), ..AuditQuery::default() };
+    let all = AuditQuery::default;
+    assert_eq!(seen(&TOKEN, all()), Ok(vec![(CLUSTER, 1), (chain.tenant, 6)]));
+    assert_eq!(seen(&TOKEN, of(CLUSTER)), Ok(vec![(CLUSTER, 1)]));
+    let mut rows_of_theirs = rows.clone();
+    let reader = TokenRow::new(PrincipalId::from_random(77), chain.tenant, Access::Read);
+    rows_of_theirs.insert(keys::token(&READER), reader.encode());
+    let rows = rows_of_theirs;
+    let seen = |wanted: AuditQuery| log_of(&rows, &READER, &wanted);
+    for wanted in [all(), of(chain.tenant)] {
+        let parts = seen(wanted).unwrap().parts;
+        assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant) && parts.len() == 1);
+    }
+    // Nor by a place in another's.
+    let after = Some((Chain { tenant: CLUSTER, stream: Stream::Deeds }, 0));
+    let parts = seen(AuditQuery { after, ..all() }).unwrap().parts;
+    assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant));
+    for tenant in [CLUSTER, tenant()] {
+        let refused = seen(of(tenant));
+        assert!(matches!(refused, Err(Refusal::Failure(failure)) if failure.code == ErrorCode::NotFound));
+    }
+}
+
+#[test]
+fn records_are_found_by_who_what_and_when() {
+    let (rows, chain) = rows();
+    let count = |wanted: AuditQuery| {
+        let page = log_of(&rows, &TOKEN, &wanted).unwrap();
+        page.parts.iter().map(|part| part.records.len()).sum::<usize>()
+    };
+    let all = || AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
+    assert_eq!(count(all()), 6);
+    assert_eq!(count(AuditQuery { principal: Some(PrincipalId::from_random(3)), ..all() }), 6);
+    assert_eq!(count(AuditQuery { principal: Some(PrincipalId::from_random(4)), ..all() }), 0);
+    assert_eq!(count(AuditQuery { prefix: "t7".into(), ..all() }), 6);
+    assert_eq!(count(AuditQuery { prefix: "x".into(), ..all() }), 0);
+    assert_eq!(count(AuditQuery { since_ms: START_MS, ..all() }), 6);
+    assert_eq!(count(AuditQuery { since_ms: START_MS + 1, ..all() }), 0);
+    assert_eq!(count(AuditQuery { until_ms: Some(START_MS - 1), ..all() }), 0);
+}
+
+#[test]
+fn no_record_holds_a_token_or_what_a_token_is_known_by() {
+    let (rows, _) = rows();
+    let holds = |value: &[u8]| value.windows(16).any(|bytes| bytes == &TOKEN.0[..16]);
+    let records = rows.range(keys::all(Family::AuditRecord)).filter(|(_, value)| holds(value));
+    assert_eq!(records.count(), 0);
+    assert!(rows.keys().any(|key| holds(key)), "it would be found");
+}
+
+#[test]
+fn of_a_deleted_tenant_no_chain_is_left() {
+    let mut rows = MemoryRows::new();
+    let mut office = Office::open(&mut rows);
+    let (tenant, token) = (other(7), TokenHash([70; 32]));
+    let principal = PrincipalId::from_random(70);
+    let key = Change::CreateKey { tenant, name: "k".into(), principal, token, access: Access::Read };
+    office.change(key).unwrap();
+    office.refuse(Some(token), 1, 100);
+    let forget = Op::ForgetAudit { kept_ms: 0, max: 100 };
+    // Its chains are empty while it lives, and go with it; the last deed's goes with that.
+    office.op(forget.clone());
+    office.change(Change::DeleteTenant { tenant }).unwrap();
+    while office.op(Op::ClearTenants) != (Reply::Swept { done: 0, more: false }) {}
+    office.op(forget);
+    assert_eq!(rows.range(keys::audit_chains(tenant)).count(), 0);
+}

@@ -1,0 +1,40 @@
+//! For how long a backup is kept in mind.
+
+use hay_common::ids::BackupId;
+
+use super::*;
+use crate::backup::backups;
+
+const HOUR_MS: u64 = 3_600_000;
+
+#[test]
+fn a_backup_that_is_asked_for_again_is_kept_for_as_long_from_then_on() {
+    let mut world = World::new();
+    let id = BackupId::from_random(1);
+    let begin = |world: &mut World, keep_ms| {
+        assert_eq!(world.op(Op::BeginBackup { id, keep_ms }), Reply::Swept { done: 1, more: false });
+    };
+    let kept = |world: &mut World| {
+        world.op(Op::Expire);
+        backups(&world.rows).unwrap().first().map(|kept| kept.row)
+    };
+    begin(&mut world, 2 * HOUR_MS);
+    let first = kept(&mut world).unwrap();
+    world.advance(HOUR_MS);
+    // Never shorter than was said before.
+    begin(&mut world, HOUR_MS / 2);
+    assert_eq!(kept(&mut world), Some(first));
+    begin(&mut world, 2 * HOUR_MS);
+    let expires_ms = first.expires_ms.map(|ms| ms + HOUR_MS);
+    assert_eq!(kept(&mut world), Some(BackupRow { expires_ms, ..first }));
+    world.advance(HOUR_MS + 1);
+    assert!(kept(&mut world).is_some(), "it would have been over");
+    world.advance(HOUR_MS);
+    assert_eq!(kept(&mut world), None);
+
+    // One that these metadata came from stays until it is released.
+    let row = BackupRow { expires_ms: None, ..first };
+    world.rows.insert(keys::backup(id), row.encode());
+    begin(&mut world, HOUR_MS);
+    assert_eq!(kept(&mut world), Some(row));
+}

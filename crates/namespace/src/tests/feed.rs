@@ -1,0 +1,173 @@
+//! What followers of a tree are told.
+
+use super::*;
+use crate::feed::query::{ChangeCursor, Since};
+use crate::model::follower::{Follower, page};
+
+impl World {
+    /// The changes of the tree since a place, as text, and the place behind them.
+    fn told(&self, since: Since, prefix: &str) -> (Vec<String>, ChangeCursor) {
+        let page = page(&self.rows, &TOKEN, since, prefix, 100).unwrap();
+        assert!(!page.more);
+        let text = |change: &TreeChange| match change {
+            TreeChange::Put { path, created: true, file, .. } => format!("new {path} {}", file.size),
+            TreeChange::Put { path, file, .. } => format!("put {path} {}", file.size),
+            TreeChange::Made { path, .. } => format!("made {path}"),
+            TreeChange::Removed { path, .. } => format!("removed {path}"),
+            TreeChange::Renamed { from, path, .. } => format!("{from} is {path}"),
+            TreeChange::Linked { path, .. } => format!("link {path}"),
+            TreeChange::Mounted { path, .. } => format!("mount {path}"),
+        };
+        (page.changes.iter().map(|told| text(&told.row.change)).collect(), page.next)
+    }
+
+    fn mv(&mut self, from: &str, to: &str, at_once: u32) -> Result<Answer, ErrorCode> {
+        self.act(Action::Rename(Rename {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            replace: true,
+            condition: Condition::default(),
+            directory_seed: 0x5000,
+            at_once,
+            idempotency: None,
+        }))
+    }
+}
+
+#[test]
+fn each_change_is_told_once_in_the_order_of_the_commits() {
+    let mut world = World::new();
+    let (nothing, start) = world.told(Since::Oldest, "");
+    assert_eq!(nothing, [""; 0]);
+    world.put("a/b/f", with_copy(1, 100)).unwrap();
+    let again = world.command(Action::PutFile(put("a/b/f", with_copy(2, 101))));
+    world.send(&again).unwrap();
+    world.send(&again).unwrap();
+    world.mkdir("m/", true).unwrap();
+    world.mkdir("m/", true).unwrap();
+    assert_eq!(world.put("a/b", NewContent::Empty), Err(ErrorCode::IsDirectory));
+    world.act(report(2, 101)).unwrap();
+    world.mv("a/b/f", "a/g", 10).unwrap();
+    // However much is in it, and while its rows follow.
+    world.put("a/h", NewContent::Empty).unwrap();
+    world.mv("a/", "n/x/", 1).unwrap();
+    world.op(Op::Carry { tenant: tenant(), entries: 1 });
+    world.act(delete("n/x/h", false)).unwrap();
+    world.act(delete("n/", true)).unwrap();
+    let all = [
+        "made a/",
+        "made a/b/",
+        "new a/b/f 101",
+        "put a/b/f 102",
+        "made m/",
+        "a/b/f is a/g",
+        "new a/h 0",
+        "made n/",
+        "a/ is n/x/",
+        "removed n/x/h",
+        "removed n/",
+    ];
+    for since in [Since::Oldest, Since::Cursor(start)] {
+        assert_eq!(world.told(since, "").0, all);
+    }
+    assert_eq!(world.told(Since::Now, "").0, [""; 0]);
+    // Of a prefix, also what becomes of the directories above.
+    assert_eq!(world.told(Since::Oldest, "m").0, ["made m/"]);
+    let below = ["made a/b/", "new a/b/f 101", "put a/b/f 102", "a/b/f is a/g", "a/ is n/x/"];
+    assert_eq!(world.told(Since::Oldest, "a/b/").0, below);
+    assert_eq!(world.told(Since::Oldest, "n/x/").0, ["a/ is n/x/", "removed n/x/h", "removed n/"]);
+}
+
+#[test]
+fn a_recursive_delete_that_is_not_through_tells_what_is_gone() {
+    let mut world = World::new();
+    let mut follower = Follower::begin(&world.rows, TOKEN);
+    for n in 0..DELETE_BATCH_MAX + 20 {
+        let command = world.command(Action::PutFile(put(&format!("d/{}/{n}", n % 5), NewContent::Empty)));
+        world.send(&command).unwrap();
+    }
+    for more in [true, false] {
+        let Ok(Answer::Deleted { more: left, .. }) = world.act(delete("d/", true)) else { panic!() };
+        assert_eq!(left, more);
+        follower.catch_up(&world.rows, 77).unwrap();
+        follower.check(&world.rows);
+    }
+}
+
+#[test]
+fn changes_are_kept_for_their_time_and_who_was_away_for_longer_is_told_so() {
+    const KEPT_MS: u64 = 600_000;
+    let mut world = World::new();
+    let forget = |world: &mut World, max| world.op(Op::ForgetChanges { kept_ms: KEPT_MS, max });
+    world.put("a", NewContent::Empty).unwrap();
+    let (_, early) = world.told(Since::Oldest, "");
+    for n in 0..5 {
+        world.put(&format!("b{n}"), NewContent::Empty).unwrap();
+    }
+    let (_, late) = world.told(Since::Oldest, "");
+    assert_eq!(forget(&mut world, 10), Reply::Swept { done: 0, more: false });
+    world.advance(KEPT_MS / 2);
+    world.put("c", NewContent::Empty).unwrap();
+    world.advance(KEPT_MS / 2);
+    // One at a time: none is lost on the way.
+    assert_eq!(forget(&mut world, 1), Reply::Swept { done: 1, more: true });
+    audit(&world.rows);
+    assert_eq!(world.told(Since::Cursor(early), "").0.len(), 6, "all that came after it is there");
+    assert_eq!(forget(&mut world, 2), Reply::Swept { done: 2, more: true });
+    let away = page(&world.rows, &TOKEN, Since::Cursor(early), "", 9);
+    assert_eq!(away, Err(ErrorCode::ChangesGone));
+    assert_eq!(forget(&mut world, 100), Reply::Swept { done: 3, more: false });
+    audit(&world.rows);
+    assert_eq!(world.told(Since::Oldest, "").0, ["new c 0"]);
+    assert_eq!(world.told(Since::Cursor(late), "").0, ["new c 0"]);
+    // Where nothing happens for long, nobody misses anything.
+    let (_, last) = world.told(Since::Oldest, "");
+    world.advance(2 * KEPT_MS);
+    assert_eq!(forget(&mut world, 100), Reply::Swept { done: 1, more: false });
+    assert_eq!(world.told(Since::Cursor(last), "").0, [""; 0]);
+    world.put("d", NewContent::Empty).unwrap();
+    assert_eq!(world.told(Since::Cursor(last), "").0, ["new d 0"]);
+}
+
+#[test]
+fn a_cursor_is_good_for_the_tree_that_it_is_of() {
+    let mut world = World::new();
+    let other = TokenHash([9; 32]);
+    world.op(Op::Bootstrap(Bootstrap {
+        tenant_name: "other".into(),
+        tenant: TenantId::from_random(11),
+        root: EntryId::from_random(12),
+        principal: PrincipalId::from_random(13),
+        token: other,
+    }));
+    world.put("a", NewContent::Empty).unwrap();
+    let (_, cursor) = world.told(Since::Oldest, "");
+    let refused = |token: &TokenHash, cursor| page(&world.rows, token, Since::Cursor(cursor), "", 9).is_err();
+    assert!(!refused(&TOKEN, cursor) && !refused(&READER, cursor));
+    assert!(refused(&other, cursor), "of another tenant");
+    for bit in 0..128 {
+        let mut changed = cursor;
+        changed.0[bit / 8] ^= 1 << (bit % 8);
+        assert!(refused(&TOKEN, changed), "bit {bit}");
+    }
+    assert_eq!(page(&world.rows, &TokenHash([99; 32]), Since::Now, "", 9), Err(ErrorCode::Unauthenticated));
+}
+
+/// What a put pays for being told.
+#[test]
+fn prints_what_a_change_takes() {
+    let mut world = World::new();
+    let path = "photos/2026/january/img_0001.jpg";
+    world.put("photos/2026/january/img_0000.jpg", with_copy(1, 100)).unwrap();
+    let before = dump(&world.rows);
+    world.put(path, with_copy(2, 101)).unwrap();
+    let (mut all, mut told) = (0, 0);
+    for (key, value) in dump(&world.rows).iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
+        let bytes = key.len() + value.len();
+        all += bytes;
+        let of_feed = [keys::Family::Feed, keys::Family::Change].iter().any(|family| key[0] == *family as u8);
+        told += if of_feed { bytes } else { 0 };
+    }
+    println!("a put writes {all} bytes of rows, {told} of them to tell of it");
+    assert!(told > 0 && told < all / 3, "{told} of {all}");
+}

@@ -1,0 +1,60 @@
+//! Leaves that large files have in common.
+
+use super::*;
+use crate::leaves::next_to_fold;
+use crate::model::folded::{large_files_fold, shared_leaves_are_taken_back};
+use crate::schema::keys::Family;
+
+#[test]
+fn large_files_fold_whatever_stands_between() {
+    for seed in 0..8 {
+        let run = std::panic::catch_unwind(|| large_files_fold(&mut MemoryRows::new(), seed, 40));
+        assert!(run.is_ok(), "seed {seed}");
+    }
+}
+
+#[test]
+fn what_came_by_a_share_is_taken_back_with_its_leaves() {
+    shared_leaves_are_taken_back(&mut MemoryRows::new());
+}
+
+/// Stores a file of so many equal chunks, each of which came in a row of its own, as those of numbered uploads do.
+fn store(world: &mut World, id: u128, chunk_count: u32) {
+    let id = ManifestId::from_random(id);
+    for number in 0..chunk_count {
+        let chunks = vec![ChunkRef { chunk: chunk(1), new_copy: Some(copy(1)) }];
+        let first_offset = u64::from(number) * 101;
+        let add = AddReferences { manifest: id, first_number: number, first_offset, chunks };
+        let command = world.command(Action::AddReferences(add));
+        world.send(&command).unwrap();
+    }
+    let (root, size) = (ContentHash([9; 32]), u64::from(chunk_count) * 101);
+    world.put("large", NewContent::Manifest { id, root, chunk_count, size }).unwrap();
+}
+
+fn rows(world: &World, family: Family) -> usize {
+    world.rows.range(keys::all(family)).count()
+}
+
+#[test]
+fn nothing_is_folded_until_all_filers_know_of_it() {
+    let mut world = World::new();
+    let full = MANIFEST_FANOUT as u32;
+    store(&mut world, 1, full);
+    assert_eq!(next_to_fold(&world.rows, None).unwrap(), None);
+    world.op(Op::AgreeOn { version: STATE_VERSION });
+    // One chunk less than a leaf has.
+    store(&mut world, 2, full - 1);
+    assert_eq!(next_to_fold(&world.rows, None).unwrap(), None);
+    store(&mut world, 3, full + 65);
+    let (tenant, manifest) = next_to_fold(&world.rows, None).unwrap().unwrap();
+    while matches!(world.op(Op::Drain), Reply::Swept { more: true, .. }) {}
+    assert_eq!(rows(&world, Family::Refs), MANIFEST_FANOUT + 65);
+    for (done, more) in [(1024, true), (65, false), (0, false)] {
+        assert_eq!(world.op(Op::Fold { tenant, manifest }), Reply::Swept { done, more });
+        audit(&world.rows);
+    }
+    // One for the leaf, whose chunks stand in 16, and two for what is behind it.
+    assert_eq!(rows(&world, Family::Refs), 1 + 16 + 2);
+    assert_eq!((rows(&world, Family::Manifest), rows(&world, Family::Folding)), (2, 0));
+}

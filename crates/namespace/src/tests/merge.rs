@@ -1,0 +1,297 @@
+//! Several tenants with a copy each, of which one stays.
+
+use std::collections::BTreeSet;
+
+use hay_common::ids::TenantId;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::collect::{Cursor, condemned};
+use crate::limits::MERGE_COPIES_MAX;
+use crate::merge::{Duplicates, duplicates};
+
+fn token(n: u8) -> TokenHash {
+    TokenHash([0x40 + n; 32])
+}
+
+fn other(n: u8) -> TenantId {
+    TenantId::from_random(1_000 + u128::from(n))
+}
+
+/// With tenants 0, 1 and 2.
+fn world() -> World {
+    let mut world = World::new();
+    for n in 0..3 {
+        let made = world.op(Op::Bootstrap(Bootstrap {
+            tenant_name: format!("t{n}"),
+            tenant: other(n),
+            root: EntryId::from_random(2_000 + u128::from(n)),
+            principal: PrincipalId::from_random(3_000 + u128::from(n)),
+            token: token(n),
+        }));
+        assert!(matches!(made, Reply::Bootstrapped(Ok(_))));
+    }
+    world
+}
+
+impl World {
+    fn as_other(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
+        let command = ClientCommand { token: token(n), ..self.command(action) };
+        self.send(&command)
+    }
+
+    fn merge(&mut self, n: u64, winner: u128, loser: u128, max: u32) -> (u64, bool) {
+        let merge = Merge { hash: chunk(n).hash, winner: copy(winner).id, loser: copy(loser).id, max };
+        let reply = self.op(Op::Merge(merge));
+        audit(&self.rows);
+        match reply {
+            Reply::Swept { done, more } => (done, more),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn used_by(&self, n: u8, content: u64) -> CopyId {
+        OwnRow::decode(&self.rows[&keys::own(other(n), &chunk(content).hash)]).unwrap().copy
+    }
+
+    fn duplicates(&self) -> Vec<Duplicates> {
+        let (mut from, mut all) = (None, Vec::new());
+        loop {
+            let looked = duplicates(&self.rows, from, 1).unwrap();
+            all.extend(looked.found);
+            from = looked.next;
+            if from.is_none() {
+                return all;
+            }
+        }
+    }
+}
+
+#[test]
+fn what_is_staged_is_joined_once_it_is_in_a_volume() {
+    let mut world = world();
+    for n in 0..2 {
+        world.as_other(n, Action::PutStaged(staged("a", 7, 100 + u128::from(n)))).unwrap();
+    }
+    assert_eq!(world.duplicates(), []);
+    assert_eq!(world.merge(7, 100, 101, 10), (0, false));
+    let packed = world.stored(10);
+    assert_eq!(world.pack(&packed), 2);
+    assert_eq!(world.duplicates().len(), 1);
+    assert_eq!(world.merge(7, 100, 101, 10), (1, false));
+}
+
+#[test]
+fn who_pointed_to_the_loser_points_to_the_winner_and_the_loser_is_collected() {
+    let mut world = world();
+    for n in 0..3 {
+        world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+        world.as_other(n, Action::PutFile(put("b", with_copy(u64::from(n), 200 + u128::from(n))))).unwrap();
+    }
+    // What nobody points to is no duplicate: it goes anyway.
+    world.as_other(0, Action::PutFile(put("c", with_copy(0, 300)))).unwrap();
+    let found = world.duplicates();
+    assert_eq!(found.iter().map(|found| found.chunk).collect::<Vec<_>>(), [chunk(7)]);
+    assert_eq!(found[0].copies.len(), 3);
+    assert_eq!(world.merge(7, 100, 101, 9), (1, false));
+    assert_eq!([0, 1, 2].map(|n| world.used_by(n, 7)), [100, 100, 102].map(|id| copy(id).id));
+    assert_eq!(world.merge(7, 100, 101, 9), (0, false), "nobody points to it any more");
+    assert_eq!(world.merge(7, 100, 102, 9), (1, false));
+    assert!(world.duplicates().is_empty());
+    assert_eq!(world.counters().delete_queue, 3);
+    // Each has its own file still, and the copy goes with the last of them.
+    for n in 0..3 {
+        world.as_other(n, delete("a", false)).unwrap();
+        assert_eq!(world.counters().delete_queue, 3 + u64::from(n == 2));
+    }
+}
+
+#[test]
+fn nobody_is_given_a_copy_that_may_not_be_relied_on() {
+    let mut world = world();
+    for n in 0..2 {
+        world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+    }
+    let report = Action::ReportDamaged { hash: chunk(7).hash, copy: copy(100).id };
+    world.as_other(0, report).unwrap();
+    assert_eq!(world.merge(7, 100, 101, 9), (0, false), "a damaged one does not win");
+    assert_eq!(world.merge(7, 101, 101, 9), (0, false), "nor one against itself");
+    assert_eq!(world.merge(7, 999, 101, 9), (0, false), "nor one that is not there");
+    // Who had a damaged one has a good one then.
+    assert_eq!(world.merge(7, 101, 100, 9), (1, false));
+    assert_eq!(world.used_by(0, 7), copy(101).id);
+    // One that nobody points to is about to go.
+    world.as_other(2, Action::PutFile(put("a", with_copy(7, 102)))).unwrap();
+    world.as_other(2, delete("a", false)).unwrap();
+    assert_eq!(world.merge(7, 102, 101, 9), (0, false));
+    world.op(Op::Condemn { grace_ms: 0, max: 10 });
+    assert_eq!(world.merge(7, 102, 101, 9), (0, false), "condemned");
+    assert_eq!(world.merge(7, 101, 102, 9), (0, false));
+}
+
+#[test]
+fn rows_that_contradict_each_other_stop_no_filer() {
+    let mut world = world();
+    for n in 0..2 {
+        world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+    }
+    world.rows.insert(keys::holder(copy(101).id, other(2)), Mark.encode());
+    let merge = Merge { hash: chunk(7).hash, winner: copy(100).id, loser: copy(101).id, max: 9 };
+    assert_eq!(world.op(Op::Merge(merge)), Reply::Swept { done: 1, more: false });
+    assert_eq!(world.used_by(1, 7), copy(100).id);
+}
+
+#[test]
+fn a_command_moves_only_so_many_tenants() {
+    let mut world = world();
+    world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
+    for n in 1..3 {
+        // The same copy: they were joined before.
+        world.as_other(n, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
+    }
+    assert_eq!(world.merge(7, 100, 101, 1), (1, true));
+    assert_eq!(world.counters().delete_queue, 0, "another one points to it yet");
+    assert_eq!(world.merge(7, 100, 101, 1), (1, false));
+    assert_eq!(world.counters().delete_queue, 1);
+}
+
+#[test]
+fn who_may_count_on_others_brings_no_copy_of_his_own() {
+    let mut world = world();
+    world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
+    let across = |world: &mut World, n: u8, path: &str, content| {
+        let command = ClientCommand { token: token(n), ..world.command(Action::PutFile(put(path, content))) };
+        let reply = world.op(Op::AcrossTenants(Box::new(Op::Client(command))));
+        audit(&world.rows);
+        match reply {
+            Reply::Client(result) => result.map(drop).map_err(|failure| failure.code),
+            other => panic!("{other:?}"),
+        }
+    };
+    let bare = world.as_other(1, Action::PutFile(put("a", without_copy(7))));
+    assert_eq!(bare, Err(ErrorCode::CopyGone), "nobody may unless that was said");
+    assert_eq!(across(&mut world, 1, "a", without_copy(7)), Ok(()));
+    assert_eq!((world.used_by(1, 7), world.counters().copies), (copy(100).id, 1));
+    let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(7) }, new_copy: None };
+    for content in [without_copy(8), NewContent::Chunk(other)] {
+        assert_eq!(across(&mut world, 2, "a", content), Err(ErrorCode::CopyGone), "{content:?}");
+    }
+    // What nobody uses any more is about to go, and a damaged copy is no copy to begin with.
+    for n in 0..2 {
+        world.as_other(n, delete("a", false)).unwrap();
+    }
+    assert_eq!(across(&mut world, 2, "a", without_copy(7)), Err(ErrorCode::CopyGone));
+    world.as_other(0, Action::PutFile(put("b", with_copy(9, 200)))).unwrap();
+    world.as_other(0, report(9, 200)).unwrap();
+    assert_eq!(across(&mut world, 2, "b", without_copy(9)), Err(ErrorCode::CopyGone));
+}
+
+#[test]
+fn copies_that_wait_to_be_collected_keep_none_from_being_joined() {
+    let mut world = world();
+    for id in 100..100 + 2 * MERGE_COPIES_MAX as u128 {
+        world.as_other(2, Action::PutFile(put("a", with_copy(7, id)))).unwrap();
+        world.as_other(2, delete("a", false)).unwrap();
+    }
+    for n in 0..2 {
+        world.as_other(n, Action::PutFile(put("a", with_copy(7, 900 + u128::from(n))))).unwrap();
+    }
+    assert_eq!(world.duplicates(), [Duplicates { chunk: chunk(7), copies: vec![copy(900), copy(901)] }]);
+}
+
+/// Uploads and deletes of the same contents by three tenants, the merger and the collector, each step of them at any moment.
+struct Race {
+    world: World,
+    random: StdRng,
+    /// Needles in the volumes.
+    needles: BTreeSet<CopyId>,
+    /// What the merger has compared, and not proposed yet: whatever has come since, the command decides.
+    compared: Vec<Merge>,
+    copies: u128,
+    merged: u64,
+}
+
+impl Race {
+    fn step(&mut self) {
+        let (n, content) = (self.random.random_range(0..3u8), self.random.random_range(0..2u64));
+        let path = format!("f{content}");
+        match self.random.random_range(0..10) {
+            0..3 => {
+                self.copies += 1;
+                self.needles.insert(copy(self.copies).id);
+                self.world.as_other(n, Action::PutFile(put(&path, with_copy(content, self.copies)))).unwrap();
+            }
+            // Refused where the tenant has no live copy.
+            3 => drop(self.world.as_other(n, Action::PutFile(put(&path, without_copy(content))))),
+            4..6 => drop(self.world.as_other(n, delete(&path, false))),
+            6 => {
+                for Duplicates { chunk, mut copies } in self.world.duplicates() {
+                    copies.shuffle(&mut self.random);
+                    self.compared.push(Merge {
+                        hash: chunk.hash,
+                        winner: copies[0].id,
+                        loser: copies[1].id,
+                        max: 1,
+                    });
+                }
+            }
+            7 if !self.compared.is_empty() => {
+                let merge = self.compared.swap_remove(self.random.random_range(0..self.compared.len()));
+                let Reply::Swept { done, .. } = self.world.op(Op::Merge(merge)) else { panic!("{merge:?}") };
+                self.merged += done;
+            }
+            _ => {
+                let forgets = self.random.random();
+                self.collect(forgets);
+            }
+        }
+    }
+
+    /// Condemns, deletes needles, and forgets their copies or is cut off before. Whether there was anything to do.
+    fn collect(&mut self, forgets: bool) -> bool {
+        let condemning = self.world.op(Op::Condemn { grace_ms: 0, max: 2 });
+        let Some((copies, _)) = condemned(&self.world.rows, &Cursor::start(), 9).unwrap() else {
+            return matches!(condemning, Reply::Swept { more: true, .. });
+        };
+        self.needles.retain(|needle| copies.iter().all(|gone| gone.copy != *needle));
+        if forgets {
+            self.world.op(Op::Forget { copies });
+        }
+        true
+    }
+}
+
+#[test]
+fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_is_left() {
+    const SEEDS: u64 = 3_000;
+    let mut merged = 0;
+    for seed in 0..SEEDS {
+        let (random, needles) = (StdRng::seed_from_u64(seed), BTreeSet::new());
+        let mut race =
+            Race { world: world(), random, needles, compared: Vec::new(), copies: 1_000, merged: 0 };
+        for _ in 0..60 {
+            race.step();
+            audit(&race.world.rows);
+            for (_, own) in rows_of::<OwnRow>(&dump(&race.world.rows), crate::schema::keys::Family::Own) {
+                assert!(
+                    race.needles.contains(&own.copy),
+                    "seed {seed}: a needle is gone that somebody needs"
+                );
+            }
+        }
+        for (n, path) in (0..3).flat_map(|n| [(n, "f0"), (n, "f1")]) {
+            let _ = race.world.as_other(n, delete(path, false));
+        }
+        while race.collect(true) {}
+        assert_eq!(
+            (race.needles.len(), race.world.counters().copies),
+            (0, 0),
+            "seed {seed}: something leaks"
+        );
+        merged += race.merged;
+    }
+    println!("{merged} merges took effect in {SEEDS} histories");
+    assert!(merged > SEEDS);
+}

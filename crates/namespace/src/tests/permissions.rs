@@ -1,0 +1,692 @@
+//! What tenants let others do in their trees.
+
+use std::cell::Cell;
+use std::ops::Range;
+
+use hay_common::audit::{Action as Deed, Chain, Event, Stream};
+use hay_common::ids::ImportId;
+use hay_permissions::Relation;
+
+use super::tenants::{change, code, create, create_key, end, id, token};
+use super::*;
+use crate::audit::ReadBy;
+use crate::model::audited::verified;
+use crate::model::market::{share_id, share_of};
+use crate::permissions::query::{GrantInfo, WhichGrants, check, list, open};
+use crate::permissions::{Grantee, Permit, PermitChange};
+use crate::rows::{At, Order, Rows, RowsError, Visit};
+use crate::schema::grants;
+use crate::schema::keys::Family;
+use crate::schema::shares::Hidden;
+use crate::shares::query::list as shares;
+use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
+
+const A: u8 = 1;
+const B: u8 = 2;
+
+fn tenant_b() -> Grantee {
+    Grantee::Tenant { name: "b".into() }
+}
+
+fn permit(path: &str, to: Grantee, change: PermitChange) -> Action {
+    Action::Permit(Permit { path: path.to_owned(), to, change, idempotency: None })
+}
+
+fn grant(path: &str, to: Grantee, relation: Relation) -> Action {
+    permit(path, to, PermitChange::Grant { relation, expires_ms: None })
+}
+
+fn revoke(path: &str, to: Grantee) -> Action {
+    permit(path, to, PermitChange::Revoke { relation: None })
+}
+
+/// With ids that no other put has.
+fn new_file(path: &str, n: u64) -> Action {
+    let ids = u128::from(n) << 32;
+    let put = PutFile {
+        entry_id: EntryId::from_random(ids),
+        directory_seed: ids + 1,
+        ..put(path, with_copy(n, n.into()))
+    };
+    Action::PutFile(put)
+}
+
+fn rename(from: &str, to: &str, at_once: u32) -> Action {
+    Action::Rename(Rename {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        replace: false,
+        condition: Condition::default(),
+        directory_seed: 0x5000,
+        at_once,
+        idempotency: None,
+    })
+}
+
+impl World {
+    /// Tenant `a` with some files, and tenant `b` with none.
+    fn with_guest() -> Self {
+        let mut world = Self::with_two();
+        world.op(Op::AgreeOn { version: STATE_VERSION });
+        for (n, path) in (1..).zip(["file", "dir/one", "dir/sub/two", "other/three"]) {
+            world.a(new_file(path, n)).unwrap();
+        }
+        world
+    }
+
+    fn a(&mut self, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_as(token(A), action)
+    }
+
+    /// Tenant `b` in the tree of `a`.
+    fn b(&mut self, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_in(token(B), id(1), action)
+    }
+
+    fn b_reads(&self, path: &str) -> Result<u64, ErrorCode> {
+        self.reads_in(Caller { token: token(B), tree: Some(id(1)) }, path)
+    }
+
+    fn b_lists(&self, directory: &str) -> Result<usize, ErrorCode> {
+        let query = ListQuery { directory: directory.into(), recursive: true, ..ListQuery::default() };
+        let caller = Caller { token: token(B), tree: Some(id(1)) };
+        code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
+    }
+
+    /// Rows of tuples, of the same from their subjects, and of those that are to go.
+    fn tuples(&self) -> [usize; 3] {
+        let all = dump(&self.rows);
+        let granted = rows_of::<GrantRow>(&all, Family::Grant);
+        for (key, row) in &granted {
+            let (tenant, tuple) = grants::granted(key).unwrap();
+            let held = HeldRow::decode(&all[&grants::held(row.holder, tenant, &tuple)]).unwrap();
+            assert_eq!(held.expires_ms, row.expires_ms);
+        }
+        let held = rows_of::<HeldRow>(&all, Family::Held).len();
+        assert_eq!(held, granted.len());
+        [granted.len(), held, rows_of::<Mark>(&all, Family::GrantEnds).len()]
+    }
+}
+
+#[test]
+fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
+    let mut world = World::with_guest();
+    let nothing = Err(ErrorCode::NotFound);
+    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (nothing, Err(ErrorCode::NotFound)));
+    // A directory may be named without its slash.
+    assert_eq!(world.a(grant("dir", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
+    assert_eq!((world.b_reads("dir/one"), world.b_reads("dir/sub/two")), (Ok(102), Ok(103)));
+    assert_eq!((world.b_lists("dir/"), world.b_lists("dir/sub/")), (Ok(3), Ok(1)));
+    for closed in ["file", "other/three", "other/", "nowhere", "nowhere/", ""] {
+        assert_eq!(world.b_reads(closed), nothing, "{closed:?}");
+    }
+    assert_eq!(world.b_lists(""), Err(ErrorCode::NotFound));
+    // Who may see it may do no more, and elsewhere nothing is told.
+    for (action, refused) in [
+        (new_file("dir/new", 7), ErrorCode::Forbidden),
+        (new_file("dir/one", 7), ErrorCode::Forbidden),
+        (new_file("new", 7), ErrorCode::NotFound),
+        (delete("dir/one", false), ErrorCode::Forbidden),
+        (delete("other/three", false), ErrorCode::NotFound),
+        (rename("dir/one", "dir/1", 1_000), ErrorCode::Forbidden),
+        (rename("file", "dir/1", 1_000), ErrorCode::NotFound),
+        (grant("dir/one", Grantee::Everybody, Relation::VIEWER), ErrorCode::Forbidden),
+        (end(id(1)), ErrorCode::NotFound),
+    ] {
+        let before = dump_but_copies(&world.rows);
+        assert_eq!(world.b(action.clone()), Err(refused), "{action:?}");
+        assert_eq!(dump_but_copies(&world.rows), before);
+    }
+    // Of a tree whose tenant is another, or nobody.
+    let elsewhere = Caller { token: token(B), tree: Some(id(9)) };
+    assert_eq!(world.reads_in(elsewhere, "dir/one"), nothing);
+
+    assert_eq!(world.a(revoke("dir/one", tenant_b())), Err(ErrorCode::NotFound), "it is granted above");
+    assert_eq!(world.a(revoke("dir/", tenant_b())), Ok(Answer::Done));
+    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (nothing, Err(ErrorCode::NotFound)));
+    assert_eq!(world.tuples(), [0; 3]);
+}
+
+/// A gateway goes on reading for a while what was removed.
+#[test]
+fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
+    let mut world = World::with_guest();
+    let manifest = ManifestId::from_random(55);
+    let chunks = [62, 63].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(n.into())) });
+    let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: chunks.to_vec() };
+    world.a(Action::AddReferences(add)).unwrap();
+    let root = ContentHash([9; 32]);
+    let content = NewContent::Manifest { id: manifest, root, chunk_count: 2, size: 162 + 163 };
+    let long = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
+    world.a(Action::PutFile(long)).unwrap();
+    let reads_on = |world: &World| {
+        let guest = Caller { token: token(B), tree: Some(id(1)) };
+        code(query::read_manifest(&world.rows, guest, manifest, 1, 9)).map(|chunks| chunks.len())
+    };
+    world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
+    assert_eq!(reads_on(&world), Ok(1));
+    world.a(revoke("dir", tenant_b())).unwrap();
+    assert_eq!(reads_on(&world), Err(ErrorCode::Forbidden));
+    // On the file alone: that goes with it.
+    world.a(grant("dir/long", tenant_b(), Relation::VIEWER)).unwrap();
+    assert_eq!(reads_on(&world), Ok(1));
+    world.a(delete("dir/long", false)).unwrap();
+    world.op(Op::Expire);
+    assert_eq!((reads_on(&world), world.tuples()), (Err(ErrorCode::NotFound), [0; 3]));
+}
+
+#[test]
+fn grants_stay_with_the_entry_and_not_with_its_name() {
+    let mut world = World::with_guest();
+    world.a(grant("file", tenant_b(), Relation::VIEWER)).unwrap();
+    // Another content is the same file.
+    world.a(new_file("file", 11)).unwrap();
+    assert_eq!(world.b_reads("file"), Ok(111));
+    world.a(rename("file", "dir/renamed", 1_000)).unwrap();
+    world.a(new_file("file", 12)).unwrap();
+    assert_eq!((world.b_reads("dir/renamed"), world.b_reads("file")), (Ok(111), Err(ErrorCode::NotFound)));
+    world.a(delete("dir/renamed", false)).unwrap();
+    world.a(new_file("dir/renamed", 13)).unwrap();
+    assert_eq!(world.b_reads("dir/renamed"), Err(ErrorCode::NotFound));
+    world.op(Op::Expire);
+    assert_eq!(world.tuples(), [0; 3]);
+
+    // A directory whose rows follow later.
+    world.a(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
+    world.a(rename("dir/", "moved/", 1)).unwrap();
+    for _ in 0..10 {
+        assert_eq!(
+            (world.b_reads("moved/sub/two"), world.b_reads("moved/one")),
+            (Ok(103), Err(ErrorCode::NotFound))
+        );
+        world.op(Op::Carry { tenant: id(1), entries: 1 });
+    }
+    // All that was granted goes with the directory, however much it is.
+    for n in 0..20 {
+        world.act(create_key(id(2), &format!("k{n}"), 100 + n, Access::Read)).unwrap();
+        let key = Grantee::Key {
+            tenant: "b".into(),
+            principal: PrincipalId::from_random(u128::from(100 + n) << 8),
+        };
+        world.a(grant("moved/one", key, Relation::VIEWER)).unwrap();
+    }
+    assert_eq!(world.tuples(), [21, 21, 0]);
+    world.a(delete("moved/", true)).unwrap();
+    world.op(Op::Expire);
+    assert_eq!(world.tuples(), [0; 3]);
+}
+
+#[test]
+fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
+    let mut world = World::with_guest();
+    world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
+    world.a(grant("file", tenant_b(), Relation::EDITOR)).unwrap();
+    let usage = |world: &World, n| UsageRow::decode(&world.rows[&keys::usage(id(n))]).unwrap().files;
+    assert_eq!((usage(&world, 1), usage(&world, 2)), (4, 0));
+    world.b(new_file("dir/deep/new", 21)).unwrap();
+    assert_eq!((usage(&world, 1), usage(&world, 2)), (5, 0));
+    assert_eq!(world.reads_in(Caller { token: token(A), tree: None }, "dir/deep/new"), Ok(121));
+    world.b(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
+    world.b(delete("dir/one", false)).unwrap();
+    world.b(new_file("file", 22)).unwrap();
+    // The directory around them is not theirs.
+    for action in [delete("dir/", true), delete("file", false), rename("dir/newer", "newer", 1_000)] {
+        assert!(
+            matches!(world.b(action.clone()), Err(ErrorCode::Forbidden | ErrorCode::NotFound)),
+            "{action:?}"
+        );
+    }
+    // An upload in parts, as long as there is anything to put it to.
+    let upload = |n| {
+        Action::AddReferences(AddReferences {
+            manifest: ManifestId::from_random(n),
+            first_number: 0,
+            first_offset: 0,
+            chunks: vec![ChunkRef { chunk: chunk(23), new_copy: Some(copy(n)) }],
+        })
+    };
+    world.b(upload(501)).unwrap();
+    assert_eq!(world.act_in(token(A), id(2), upload(502)), Err(ErrorCode::NotFound));
+
+    // What the tenant has its guests don't find out.
+    let known = without_copy(3);
+    let wanted = put("dir/same", known);
+    let needs_none = |token: u8, tree| {
+        let caller = Caller { token: super::tenants::token(token), tree };
+        query::check_put(&world.rows, caller, &wanted, Some(&known), None).unwrap().needs_no_bytes
+    };
+    assert!(needs_none(A, None) && !needs_none(B, Some(id(1))));
+    let guest = Caller { token: token(B), tree: Some(id(1)) };
+    assert_eq!(query::find_own(&world.rows, guest, &[chunk(3).hash]).unwrap(), [false]);
+
+    // A key that may only read changes nothing anywhere.
+    world.act(create_key(id(2), "reader", 3, Access::Read)).unwrap();
+    assert_eq!(world.act_in(token(3), id(1), new_file("dir/x", 24)), Err(ErrorCode::Forbidden));
+    assert_eq!(world.reads_in(Caller { token: token(3), tree: Some(id(1)) }, "dir/newer"), Ok(121));
+}
+
+#[test]
+fn owners_let_others_in_and_one_key_may_be_named_alone() {
+    let mut world = World::with_guest();
+    world.act(create_key(id(2), "second", 4, Access::Write)).unwrap();
+    let first = PrincipalId::from_random(u128::from(B) << 8);
+    let key = |principal| Grantee::Key { tenant: "b".into(), principal };
+    world.a(grant("dir", key(first), Relation::OWNER)).unwrap();
+    let second = Caller { token: token(4), tree: Some(id(1)) };
+    assert_eq!(
+        (world.b_reads("dir/one"), world.reads_in(second, "dir/one")),
+        (Ok(102), Err(ErrorCode::NotFound))
+    );
+    assert_eq!(world.b(grant("dir/sub", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
+    assert_eq!(world.reads_in(second, "dir/sub/two"), Ok(103));
+    assert_eq!(world.b(grant("other", tenant_b(), Relation::VIEWER)), Err(ErrorCode::NotFound));
+    // To everybody, and by an administrator.
+    world.act_in(TOKEN, id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
+    assert_eq!(world.reads_in(second, "other/three"), Ok(104));
+
+    let nobody = PrincipalId::from_random(0xdead);
+    for (action, refused) in [
+        (grant("nowhere", tenant_b(), Relation::VIEWER), ErrorCode::NotFound),
+        (grant("dir", Grantee::Tenant { name: "c".into() }, Relation::VIEWER), ErrorCode::NotFound),
+        (grant("dir", key(nobody), Relation::VIEWER), ErrorCode::NotFound),
+        (grant("dir", Grantee::Tenant { name: "a".into() }, Relation::VIEWER), ErrorCode::InvalidArgument),
+        (grant("dir", Grantee::Everybody, Relation::EDITOR), ErrorCode::InvalidArgument),
+        (grant("dir", tenant_b(), Relation::PARENT), ErrorCode::InvalidArgument),
+        (revoke("other", Grantee::Everybody), ErrorCode::NotFound),
+    ] {
+        assert_eq!(world.a(action.clone()), Err(refused), "{action:?}");
+    }
+
+    let caller = Caller { token: token(A), tree: None };
+    let shown = |grants: Vec<GrantInfo>| -> Vec<(String, Relation, Grantee)> {
+        grants.into_iter().map(|one| (one.path, one.relation, one.to)).collect()
+    };
+    let (at, next) = list(&world.rows, caller, &WhichGrants::At("dir/sub/two".into())).unwrap();
+    let expected = [
+        ("dir/sub/".to_owned(), Relation::VIEWER, tenant_b()),
+        ("dir/".to_owned(), Relation::OWNER, key(first)),
+    ];
+    assert_eq!((shown(at), next), (expected.to_vec(), None));
+    let (all, next) = list(&world.rows, caller, &WhichGrants::All(Vec::new())).unwrap();
+    assert_eq!((all.len(), next), (3, None));
+    assert_eq!(
+        code(list(&world.rows, second, &WhichGrants::At("dir/sub/two".into()))),
+        Err(ErrorCode::Forbidden)
+    );
+
+    let may = |caller, path, relation, other: Option<Grantee>| {
+        code(check(&world.rows, caller, path, relation, other.as_ref()))
+    };
+    assert_eq!(may(second, "dir/sub/two", Relation::VIEWER, None), Ok(true));
+    assert_eq!(may(second, "dir/sub/two", Relation::EDITOR, None), Ok(false));
+    assert_eq!(may(second, "dir/one", Relation::VIEWER, None), Err(ErrorCode::NotFound));
+    assert_eq!(may(caller, "dir/one", Relation::OWNER, None), Ok(true));
+    assert_eq!(may(caller, "dir/one", Relation::VIEWER, Some(tenant_b())), Ok(false));
+    assert_eq!(may(caller, "dir/one", Relation::EDITOR, Some(key(first))), Ok(true));
+    assert_eq!(may(caller, "other/three", Relation::VIEWER, Some(Grantee::Everybody)), Ok(true));
+
+    // A key that may only read, of the tree's tenant and of an owner.
+    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    for (n, name) in [(1, "a"), (2, "b")] {
+        world.act(create_key(id(n), "reader", 60 + n as u8, Access::Read)).unwrap();
+        let reader = || {
+            let principal = PrincipalId::from_random((60 + n) << 8);
+            Some(Grantee::Key { tenant: name.into(), principal })
+        };
+        let may = |relation| code(check(&world.rows, caller, "dir/one", relation, reader().as_ref()));
+        assert_eq!([Relation::VIEWER, Relation::EDITOR].map(may), [Ok(true), Ok(false)], "{name}");
+    }
+}
+
+fn sharing(change: SharingChange) -> Action {
+    Action::Sharing(Sharing { change, idempotency: None })
+}
+
+fn share(path: &str, n: u8) -> Action {
+    sharing(SharingChange::Create(share_of(path, n)))
+}
+
+fn import(n: u8, target: &str) -> Action {
+    sharing(SharingChange::Import(ImportShared {
+        import: ImportId::from_random(u128::from(n) << 90),
+        reference: Hidden([n; 32]),
+        password: None,
+        target: target.to_owned(),
+        at_once: 100,
+    }))
+}
+
+#[test]
+fn what_is_shared_by_references_is_for_the_trees_own_tenant_to_say() {
+    let mut world = World::with_guest();
+    world.act(new_file("gift", 31)).unwrap();
+    world.act(share("gift", 1)).unwrap();
+    world.a(share("dir/one", 2)).unwrap();
+    // Who may let others in by grants may do no more than that.
+    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    for action in [share("dir/one", 3), sharing(SharingChange::Revoke(share_id(2))), import(1, "dir/gift")] {
+        let before = world.rows.clone();
+        assert_eq!(world.b(action.clone()), Err(ErrorCode::NotFound), "{action:?}");
+        assert_eq!(world.rows, before);
+    }
+    world.act(create_key(id(1), "reader", 3, Access::Read)).unwrap();
+    assert_eq!(world.act_as(token(3), share("dir/one", 3)), Err(ErrorCode::Forbidden));
+    let listed =
+        |token, tree| code(shares(&world.rows, Caller { token, tree }, None, 0)).map(|page| page.0.len());
+    assert_eq!(listed(token(B), Some(id(1))), Err(ErrorCode::NotFound));
+    assert_eq!(listed(token(3), None), Err(ErrorCode::Forbidden));
+    assert_eq!((listed(token(A), None), listed(TOKEN, Some(id(1)))), (Ok(1), Ok(1)));
+    // An administrator may, and the log tells where he comes from.
+    let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
+    let op = Box::new(Op::ClientIn { tree: id(1), command });
+    world.op(Op::Audited(Audited { by: TOKEN, request: None, op }));
+    let log = verified(&world.rows, 0);
+    let last = log[&Chain { tenant: id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
+    assert_eq!((last.event.action, last.event.other), (Deed::RevokeShare, Some(tenant())));
+}
+
+/// Else whoever imports something lets in whom he likes, and the owner's list of tenants means nothing.
+#[test]
+fn guests_read_what_was_imported_only_where_it_is_the_importers_for_good() {
+    let mut world = World::with_guest();
+    world.act(new_file("gift", 31)).unwrap();
+    world.act(grant("gift", Grantee::Everybody, Relation::VIEWER)).unwrap();
+    world.act(share("gift", 1)).unwrap();
+    world.act(sharing(SharingChange::Create(CreateShare { keep: true, ..share_of("gift", 2) }))).unwrap();
+    world.a(import(1, "dir/gift")).unwrap();
+    world.a(import(2, "dir/kept")).unwrap();
+    let row = EntryRow::decode(&world.rows[&keys::entry(id(1), b"dir/gift")]).unwrap();
+    assert!(!row.is_granted(), "whom its owner lets in is not let in here");
+    assert_eq!(world.b_reads("dir/gift"), Err(ErrorCode::NotFound));
+    world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
+    assert_eq!((world.b_reads("dir/gift"), world.b_reads("dir/kept")), (Err(ErrorCode::Forbidden), Ok(131)));
+    let guest = Caller { token: token(B), tree: Some(id(1)) };
+    let wanted = ListQuery { directory: "dir/".into(), ..ListQuery::default() };
+    let (listed, _) = query::list(&world.rows, guest, &wanted).unwrap();
+    let told = |path: &str| {
+        let entry = listed.iter().find(|entry| entry.path == path).unwrap();
+        (entry.content_hash.is_some(), entry.size)
+    };
+    assert_eq!((told("dir/gift"), told("dir/kept")), ((false, 0), (true, 131)));
+    let own = Caller { token: token(A), tree: None };
+    assert_eq!(world.reads_in(own, "dir/gift"), Ok(131));
+    world.act(sharing(SharingChange::Revoke(share_id(1)))).unwrap();
+    assert_eq!(world.reads_in(own, "dir/gift"), Err(ErrorCode::ShareWithdrawn));
+}
+
+#[test]
+fn a_tree_that_is_not_open_looks_as_if_it_were_not_there() {
+    let mut world = World::with_guest();
+    let refusal = |world: &World, name: &str, path: &str| match open(&world.rows, &token(B), name, path) {
+        Err(Refusal::Failure(failure)) => failure,
+        other => panic!("{other:?}"),
+    };
+    let unknown = refusal(&world, "nobody", "dir/one");
+    for path in ["dir/one", "dir/nothing", "", "dir/"] {
+        assert_eq!(refusal(&world, "a", path), unknown);
+    }
+    world.a(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
+    for path in ["dir/one", "dir/nothing", "", "dir/"] {
+        assert_eq!(refusal(&world, "a", path), unknown);
+    }
+    // What is not there in a directory that is open is so to those who may look.
+    for path in ["dir/sub/two", "dir/sub/nothing", "dir/sub"] {
+        assert_eq!(open(&world.rows, &token(B), "a", path).unwrap(), id(1));
+    }
+    assert_eq!(open(&world.rows, &token(B), "b", "any").unwrap(), id(2));
+    assert_eq!(open(&world.rows, &TOKEN, "a", "any").unwrap(), id(1));
+}
+
+#[test]
+fn a_grant_ends_with_its_time_also_while_the_log_time_is_behind() {
+    let mut world = World::with_guest();
+    let until = |world: &World, ms| PermitChange::Grant {
+        relation: Relation::VIEWER,
+        expires_ms: Some(world.wall_ms + ms),
+    };
+    let change = until(&world, 0);
+    assert_eq!(world.a(permit("file", tenant_b(), change)), Err(ErrorCode::InvalidArgument));
+    let change = until(&world, 50_000);
+    world.a(permit("file", tenant_b(), change)).unwrap();
+    assert_eq!(world.b_reads("file"), Ok(101));
+    let guest = Caller { token: token(B), tree: Some(id(1)) };
+    let at = |clock_ms| {
+        let rows: &dyn Rows = &At { rows: &world.rows, clock_ms };
+        code(query::resolve(rows, guest, "file", WantedChunks::default()).map(|(entry, _)| entry.size))
+    };
+    assert_eq!((at(world.wall_ms + 49_999), at(world.wall_ms + 50_000)), (Ok(101), Err(ErrorCode::NotFound)));
+    // Granted for longer it stays when the first time is over.
+    let change = until(&world, 90_000);
+    world.a(permit("file", tenant_b(), change)).unwrap();
+    assert_eq!(world.tuples(), [1, 1, 1]);
+    world.advance(60_000);
+    world.op(Op::Expire);
+    assert_eq!((world.b_reads("file"), world.tuples()), (Ok(101), [1, 1, 1]));
+    world.advance(30_000);
+    assert_eq!(world.b_reads("file"), Err(ErrorCode::NotFound));
+    world.op(Op::Expire);
+    assert_eq!(world.tuples(), [0; 3]);
+}
+
+#[test]
+fn what_deleted_tenants_were_granted_or_had_granted_goes_with_them() {
+    for deleted in [1, 2] {
+        let mut world = World::with_guest();
+        world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
+        world
+            .a(grant(
+                "file",
+                Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(u128::from(B) << 8) },
+                Relation::VIEWER,
+            ))
+            .unwrap();
+        world.act(end(id(deleted))).unwrap();
+        if deleted == 1 {
+            assert_eq!(world.b_reads("dir/one"), Err(ErrorCode::NotFound));
+            let upload = AddReferences {
+                manifest: ManifestId::from_random(77),
+                first_number: 0,
+                first_offset: 0,
+                chunks: vec![ChunkRef { chunk: chunk(77), new_copy: Some(copy(77)) }],
+            };
+            assert_eq!(world.b(Action::AddReferences(upload)), Err(ErrorCode::NotFound));
+        }
+        world.sweep();
+        world.op(Op::Expire);
+        assert_eq!(world.tuples(), [0; 3]);
+    }
+}
+
+/// Counts rows that are looked at.
+pub(super) struct Counted<'r>(pub &'r MemoryRows, pub Cell<usize>);
+
+impl Rows for Counted<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        self.1.set(self.1.get() + 1);
+        Rows::get(self.0, key)
+    }
+
+    fn walk(&self, range: &Range<Vec<u8>>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
+        self.0.walk(range, order, &mut |key, value| {
+            self.1.set(self.1.get() + 1);
+            visit(key, value)
+        })
+    }
+}
+
+#[test]
+fn a_check_costs_the_same_however_many_are_let_in() {
+    let mut world = World::with_guest();
+    world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
+    let reads = |world: &World, caller: Caller, path| {
+        let rows = Counted(&world.rows, Cell::default());
+        query::resolve(&rows, caller, path, WantedChunks::default()).unwrap();
+        rows.1.get()
+    };
+    let (guest, own) =
+        (Caller { token: token(B), tree: Some(id(1)) }, Caller { token: token(A), tree: None });
+    let before = [reads(&world, guest, "dir/one"), reads(&world, own, "dir/one")];
+    for n in 10..30 {
+        let name = format!("t{n}");
+        world.act(create(&name, n)).unwrap();
+        world.a(grant("dir", Grantee::Tenant { name }, Relation::VIEWER)).unwrap();
+    }
+    assert_eq!([reads(&world, guest, "dir/one"), reads(&world, own, "dir/one")], before);
+    // What is somebody's own is found as if there were no grants.
+    assert_eq!(reads(&world, own, "other/three"), before[1]);
+}
+
+#[test]
+fn what_a_revoked_key_was_granted_can_be_taken_back() {
+    let mut world = World::with_guest();
+    world.act(create_key(id(2), "second", 4, Access::Read)).unwrap();
+    let key = || Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(4 << 8) };
+    let long = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
+    world.a(permit("file", key(), long)).unwrap();
+    world.act(super::tenants::revoke(id(2), "second")).unwrap();
+    assert_eq!(world.a(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
+    assert_eq!(world.a(revoke("file", key())), Ok(Answer::Done));
+    // Nothing waits for an end that is far away.
+    assert_eq!(world.tuples(), [0; 3]);
+}
+
+#[test]
+fn a_grant_that_ended_in_a_long_standstill_changes_nothing_any_more() {
+    const DAY_MS: u64 = 24 * 3_600_000;
+    let mut world = World::with_guest();
+    let expires_ms = Some(world.wall_ms + 30 * DAY_MS);
+    let change = PermitChange::Grant { relation: Relation::EDITOR, expires_ms };
+    world.a(permit("dir", tenant_b(), change)).unwrap();
+    // The log time follows step by step.
+    world.wall_ms += 30 * DAY_MS - 1;
+    world.b(new_file("dir/before", 31)).unwrap();
+    world.wall_ms += 1;
+    assert_eq!(world.b(new_file("dir/after", 32)), Err(ErrorCode::NotFound));
+}
+
+#[test]
+fn an_owner_for_a_time_lets_nobody_in_for_longer() {
+    let mut world = World::with_guest();
+    let end = world.wall_ms + 50_000;
+    let until = |relation, expires_ms| PermitChange::Grant { relation, expires_ms };
+    world.a(permit("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
+    for (expires_ms, expected) in [
+        (None, Err(ErrorCode::Forbidden)),
+        (Some(end + 1), Err(ErrorCode::Forbidden)),
+        (Some(end), Ok(Answer::Done)),
+    ] {
+        let change = until(Relation::VIEWER, expires_ms);
+        assert_eq!(world.b(permit("dir/sub", Grantee::Everybody, change)), expected, "{expires_ms:?}");
+        assert_eq!(world.b(permit("dir", tenant_b(), until(Relation::OWNER, expires_ms))), expected);
+    }
+}
+
+#[test]
+fn guests_hear_nothing_of_what_is_elsewhere_in_the_tree() {
+    let mut world = World::with_guest();
+    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    let refusal = |world: &mut World, action: Action| {
+        let command = ClientCommand { token: token(B), ..world.command(action) };
+        match world.op(Op::ClientIn { tree: id(1), command }) {
+            Reply::Client(Err(failure)) => (failure.code, failure.message),
+            other => panic!("{other:?}"),
+        }
+    };
+    // Where a directory went that was here.
+    world.a(rename("dir/sub/", "secret/", 1)).unwrap();
+    let (code_of, text) = refusal(&mut world, new_file("dir/sub/new", 41));
+    assert_eq!(code_of, ErrorCode::Overloaded);
+    assert!(!text.contains("secret"), "{text}");
+    // How much there is.
+    let quota = Quota { hard_objects: Some(4), ..Quota::default() };
+    world.act(change(Change::SetQuota { tenant: id(1), quota })).unwrap();
+    let (code_of, text) = refusal(&mut world, new_file("dir/new", 42));
+    assert_eq!(code_of, ErrorCode::QuotaExceeded);
+    assert!(!text.contains(|c: char| c.is_ascii_digit()), "{text}");
+    let guest = Caller { token: token(B), tree: Some(id(1)) };
+    let Action::PutFile(put) = new_file("dir/new", 43) else { panic!("a put") };
+    match query::check_put(&world.rows, guest, &put, None, None) {
+        Err(Refusal::Failure(failure)) => assert_eq!(failure.message, text),
+        other => panic!("{other:?}"),
+    }
+    // Who else is let in above what they own.
+    world.a(grant("", Grantee::Everybody, Relation::VIEWER)).unwrap();
+    let shown = |caller| {
+        let (grants, _) = list(&world.rows, caller, &WhichGrants::At("dir/one".into())).unwrap();
+        grants.into_iter().map(|grant| grant.path).collect::<Vec<_>>()
+    };
+    assert_eq!(shown(guest), ["dir/"]);
+    assert_eq!(shown(Caller { token: token(A), tree: None }), ["dir/", ""]);
+}
+
+#[test]
+fn who_lets_whom_in_is_in_the_audit_log() {
+    let mut world = World::with_guest();
+    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    let for_a_time = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: Some(4_107_542_400_000) };
+    for action in [
+        permit("dir/one", Grantee::Everybody, for_a_time),
+        grant("other", Grantee::Everybody, Relation::VIEWER),
+        revoke("dir/one", Grantee::Everybody),
+    ] {
+        let command = ClientCommand { token: token(B), ..world.command(action) };
+        let op = Box::new(Op::ClientIn { tree: id(1), command });
+        world.op(Op::Audited(Audited { by: token(B), request: None, op }));
+    }
+    let log = verified(&world.rows, 0);
+    let told = log[&Chain { tenant: id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let guest = Some(PrincipalId::from_random(u128::from(B) << 8));
+    let told: Vec<_> = told
+        .iter()
+        .map(|record| &record.event)
+        .map(|event| (event.principal, event.other, event.action, &*event.object, &*event.detail))
+        .collect();
+    let expected = [
+        (None, None, Deed::GrantPermission, "dir", "owner to tenant b"),
+        (
+            guest,
+            Some(id(2)),
+            Deed::GrantPermission,
+            "dir/one",
+            "viewer to everybody until 2100-03-01T00:00:00.000Z",
+        ),
+        (guest, Some(id(2)), Deed::RevokePermission, "dir/one", "all of everybody"),
+    ];
+    assert_eq!(told, expected);
+
+    let read = ReadBy { by: token(B), request: None, path: "dir/one".into(), entry: EntryId::from_random(1) };
+    world.op(Op::NoteReads { tree: id(1), reads: vec![read] });
+    let make = MakeDirectory {
+        path: "dir/sub/".to_owned(),
+        entry_id: EntryId::from_random(0x7000),
+        directory_seed: 0x8000,
+        exist_ok: true,
+        idempotency: None,
+    };
+    for action in [
+        new_file("dir/new", 51),
+        rename("dir/new", "dir/newer", 1_000),
+        new_file("new", 52),
+        Action::MakeDirectory(make),
+        delete("dir/newer", false),
+    ] {
+        let _ = world.b(action);
+    }
+    world.a(new_file("dir/own", 53)).unwrap();
+    let log = verified(&world.rows, 0);
+    let of = |stream| log[&Chain { tenant: id(1), stream }].as_ref().unwrap();
+    let read: Vec<_> = of(Stream::Guests).iter().map(|record| record.event.action).collect();
+    assert_eq!(read, [Deed::Read], "whatever he changes takes no place from it");
+    let told = of(Stream::GuestChanges).iter();
+    let change = |event: &Event| {
+        assert_eq!((event.principal, event.other, event.action), (guest, Some(id(2)), Deed::Write));
+        (event.object.clone(), event.detail.clone())
+    };
+    let told: Vec<_> = told.map(|record| change(&record.event)).collect();
+    let expected = [("dir/new", "stored"), ("dir/new", "renamed to dir/newer"), ("dir/newer", "removed")];
+    assert_eq!(
+        told,
+        expected.map(|(path, what)| (path.to_owned(), what.to_owned())),
+        "what was refused was not done, nor was a directory made that is there"
+    );
+}

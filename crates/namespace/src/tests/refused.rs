@@ -1,0 +1,107 @@
+//! What came with uploads that were refused, or broke off: it takes room, and no file has it.
+
+use super::quotas::{bytes, limit};
+use super::tenants::{change, id, token};
+use super::*;
+use crate::refused::{Coming, Discard, may_come};
+use crate::schema::refused::{RefusedRow, refused};
+
+impl World {
+    fn discard(&mut self, manifest: Option<ManifestId>, stored_bytes: u64, chunks: Vec<ChunkRef>) {
+        let discard = Discard { manifest, stored_bytes, chunks };
+        assert_eq!(self.act(Action::Discard(discard)), Ok(Answer::Abandoned));
+    }
+
+    fn refused(&self) -> Option<u64> {
+        let row = self.rows.get(&refused(tenant()))?;
+        Some(RefusedRow::decode(row).unwrap().sum())
+    }
+
+    /// What a gateway is told before it stores a chunk.
+    fn may_store(&self, path: &str, bytes: u64, replaces: bool) -> Result<(), ErrorCode> {
+        match may_come(&self.rows, (&TOKEN).into(), Some(path), Coming { bytes, replaces }) {
+            Ok(()) => Ok(()),
+            Err(Refusal::Failure(failure)) => Err(failure.code),
+            Err(Refusal::Rows(error)) => panic!("{error}"),
+        }
+    }
+}
+
+#[test]
+fn what_came_to_nothing_counts_beside_the_quota_for_a_while() {
+    let mut world = World::new();
+    world.op(Op::AgreeOn { version: STATE_VERSION });
+    world.discard(None, REFUSED_BYTES_MIN, Vec::new());
+    assert_eq!(world.refused(), None, "whoever may store anything need not do it so");
+    world.act(limit(bytes(1_000))).unwrap();
+    world.put("a", NewContent::Empty).unwrap();
+    assert_eq!(world.put("a/below", with_copy(1, 100)), Err(ErrorCode::NotDirectory));
+    // A list that came to its end, and was refused then.
+    let manifest = ManifestId::from_random(5);
+    let chunks = vec![ChunkRef { chunk: chunk(2), new_copy: Some(copy(200)) }];
+    let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
+    world.act(Action::AddReferences(add)).unwrap();
+    world.discard(Some(manifest), 50, vec![ChunkRef { chunk: chunk(3), new_copy: Some(copy(300)) }]);
+    assert_eq!(world.refused(), Some(3 * 50));
+    world.op(Op::Drain);
+    let counters = world.counters();
+    assert_eq!((counters.references, counters.copies, counters.delete_queue), (0, 3, 3));
+
+    world.discard(None, REFUSED_BYTES_MIN, Vec::new());
+    assert_eq!(world.may_come("b", 850), Ok(()));
+    assert_eq!(
+        (world.may_come("b", 851), world.may_store("b", 851, true)),
+        (Err(ErrorCode::QuotaExceeded), Err(ErrorCode::QuotaExceeded))
+    );
+    assert_eq!(
+        (world.may_come("b", 0), world.mkdir("c/", false).is_ok()),
+        (Ok(()), true),
+        "it takes no room"
+    );
+    let span_ms = REFUSED_COUNTED.as_millis() as u64;
+    world.advance(span_ms);
+    assert!(world.may_come("b", 851).is_err());
+    world.advance(span_ms);
+    assert!(world.may_come("b", 851).is_ok());
+}
+
+#[test]
+fn what_the_commit_would_refuse_is_not_stored() {
+    let mut world = World::new();
+    world.act(limit(bytes(203))).unwrap();
+    world.put("a", with_copy(1, 1)).unwrap();
+    for (path, bytes, replaces, may) in [
+        ("b", 102, false, true),
+        ("b", 103, false, false),
+        ("b", 103, true, false),
+        ("a", 103, false, false),
+        ("a", 203, true, true),
+        ("a", 204, true, false),
+        ("a", 0, false, true),
+    ] {
+        let expected = if may { Ok(()) } else { Err(ErrorCode::QuotaExceeded) };
+        assert_eq!(world.may_store(path, bytes, replaces), expected, "{bytes} bytes to {path}, {replaces}");
+    }
+    world.act(limit(Quota::default())).unwrap();
+    assert_eq!(world.may_store("b", u64::MAX, false), Ok(()));
+}
+
+/// Else any guest could have the uploads of those refused who let him in.
+#[test]
+fn what_a_guest_sends_in_vain_counts_for_his_own_tenant() {
+    let mut world = World::with_two();
+    world.op(Op::AgreeOn { version: STATE_VERSION });
+    for n in [1, 2] {
+        world.act(change(Change::SetQuota { tenant: id(n), quota: bytes(1_000) })).unwrap();
+    }
+    let counted = |world: &World| [1, 2].map(|n| world.rows.contains_key(&refused(id(n))));
+    let file = Action::PutFile(put("file", with_copy(1, 100)));
+    assert_eq!(world.act_in(token(2), id(1), file), Err(ErrorCode::NotFound));
+    assert_eq!(counted(&world), [false, true]);
+    let guest = Caller { token: token(2), tree: Some(id(1)) };
+    let coming = Coming { bytes: 1, replaces: false };
+    for path in [Some("file"), None] {
+        let told = may_come(&world.rows, guest, path, coming);
+        assert!(matches!(&told, Err(Refusal::Failure(f)) if f.code == ErrorCode::NotFound), "{told:?}");
+    }
+}

@@ -1,0 +1,358 @@
+//! Other names: what they may be, and that nobody ever sees half of a rename.
+
+use super::*;
+use crate::moves::{Lens, next_under_way, pending};
+use crate::rows::{Order, Rows, Walk};
+
+fn rename(from: &str, to: &str) -> Rename {
+    Rename {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        replace: false,
+        condition: Condition::default(),
+        directory_seed: 0x5000,
+        at_once: 1_000,
+        idempotency: None,
+    }
+}
+
+/// As [`rename`], of a directory that is too large for one commit.
+fn large(from: &str, to: &str) -> Rename {
+    Rename { at_once: 2, ..rename(from, to) }
+}
+
+impl World {
+    fn renamed(&mut self, wanted: Rename) -> Result<bool, ErrorCode> {
+        let before = self.rows.clone();
+        match self.act(Action::Rename(wanted)) {
+            Ok(Answer::Renamed { replaced, .. }) => Ok(replaced),
+            Ok(other) => panic!("{other:?}"),
+            Err(code) => {
+                assert_eq!(self.rows, before, "what was refused left something behind");
+                Err(code)
+            }
+        }
+    }
+
+    fn put_all(&mut self, paths: &[&str]) {
+        for (n, path) in paths.iter().enumerate() {
+            self.put(path, with_copy(n as u64, n as u128 + 1)).unwrap();
+        }
+    }
+
+    fn all(&self) -> Vec<String> {
+        self.list("", true, 0, "").0
+    }
+
+    fn carry(&mut self, entries: u32) -> (u64, bool) {
+        let reply = self.op(Op::Carry { tenant: tenant(), entries });
+        audit(&self.rows);
+        let Reply::Swept { done, more } = reply else { panic!("{reply:?}") };
+        (done, more)
+    }
+
+    fn id(&self, path: &str) -> EntryId {
+        query::resolve(&self.rows, &TOKEN, path, WantedChunks::default()).unwrap().0.id
+    }
+}
+
+#[test]
+fn what_may_be_renamed_to_what() {
+    let mut world = World::new();
+    world.put_all(&["f", "g", "d/x", "d/e/y", "full/z"]);
+    world.mkdir("empty/", false).unwrap();
+    for (from, to, replace, expected) in [
+        ("f", "f", true, ErrorCode::InvalidArgument),
+        ("d/", "d/", true, ErrorCode::InvalidArgument),
+        ("d/", "d/e/new/", true, ErrorCode::InvalidArgument),
+        ("d/", "d/d/", false, ErrorCode::InvalidArgument),
+        ("f", "new/", false, ErrorCode::InvalidArgument),
+        ("d/", "new", false, ErrorCode::InvalidArgument),
+        ("d", "new", false, ErrorCode::IsDirectory),
+        ("f/", "new/", false, ErrorCode::NotDirectory),
+        ("", "new/", false, ErrorCode::InvalidPath),
+        ("d/", "", true, ErrorCode::InvalidPath),
+        ("f", "a/../b", false, ErrorCode::InvalidPath),
+        ("nothing", "new", false, ErrorCode::NotFound),
+        ("nothing/", "new/", false, ErrorCode::NotFound),
+        ("f", "g", false, ErrorCode::AlreadyExists),
+        ("f", "d", true, ErrorCode::IsDirectory),
+        ("d/", "f/", true, ErrorCode::NotDirectory),
+        ("d/", "f/below/", true, ErrorCode::NotDirectory),
+        ("f", "f/below", true, ErrorCode::NotDirectory),
+        ("d/", "full/", true, ErrorCode::DirectoryNotEmpty),
+        ("d/e/", "d/", true, ErrorCode::DirectoryNotEmpty),
+        ("d/", "empty/", false, ErrorCode::AlreadyExists),
+    ] {
+        for wanted in [rename(from, to), large(from, to)] {
+            let refused = world.renamed(Rename { replace, ..wanted });
+            assert_eq!(refused, Err(expected), "{from:?} to {to:?}");
+        }
+    }
+    let ids = [world.id("f"), world.id("d/"), world.id("d/e/y")];
+    assert_eq!(world.renamed(Rename { replace: true, ..rename("f", "g") }), Ok(true));
+    assert_eq!(world.renamed(Rename { replace: true, ..rename("d/", "empty/") }), Ok(true));
+    assert_eq!(world.renamed(rename("empty/", "far/off/d/")), Ok(false));
+    assert_eq!([world.id("g"), world.id("far/off/d/"), world.id("far/off/d/e/y")], ids, "ids stay");
+    let all = [
+        "far/",
+        "far/off/",
+        "far/off/d/",
+        "far/off/d/e/",
+        "far/off/d/e/y",
+        "far/off/d/x",
+        "full/",
+        "full/z",
+        "g",
+    ];
+    assert_eq!(world.all(), all);
+    // What was replaced is gone with its references.
+    assert_eq!(world.counters().references, 4);
+}
+
+#[test]
+fn a_condition_is_of_what_is_renamed_and_a_repeated_command_acts_once() {
+    let mut world = World::new();
+    world.put_all(&["f"]);
+    let only = |hash| Condition { if_match: vec![hash], ..Condition::default() };
+    let wrong = Rename { condition: only(chunk(7).hash), ..rename("f", "g") };
+    assert_eq!(world.renamed(wrong), Err(ErrorCode::PreconditionFailed));
+    let right = Rename { condition: only(chunk(0).hash), ..rename("f", "g") };
+    let command = world.command(Action::Rename(right));
+    let first = world.send(&command);
+    assert!(first.is_ok());
+    world.put_all(&["f"]);
+    assert_eq!(world.send(&command), first);
+    assert_eq!(world.all(), ["f", "g"]);
+}
+
+#[test]
+fn a_large_directory_has_its_new_name_at_once_and_its_rows_follow() {
+    let mut world = World::new();
+    world.put_all(&["a/1", "a/3/x", "a/5", "a/7", "a", "b0", "a-"].map(|p| if p == "a" { "aa" } else { p }));
+    let id = world.id("a/3/x");
+    assert_eq!(world.renamed(large("a/", "b/")), Ok(false));
+    let all = ["a-", "aa", "b/", "b/1", "b/3/", "b/3/x", "b/5", "b/7", "b0"];
+    for step in 0.. {
+        assert_eq!(world.all(), all, "after {step} steps");
+        assert_eq!(world.id("b/3/x"), id);
+        for old in ["a/", "a/1", "a/7"] {
+            assert_eq!(world.resolve(old, WantedChunks::default()), Err(ErrorCode::NotFound), "{old}");
+        }
+        assert_eq!(world.list("", false, 0, "").0, ["a-", "aa", "b/", "b0"]);
+        assert_eq!(world.list("b/", false, 2, "1"), (vec!["b/3/".to_owned(), "b/5".to_owned()], true));
+        if pending(&world.rows, tenant()).unwrap().moves.is_empty() {
+            assert!(step > 3, "it took several steps");
+            break;
+        }
+        world.carry(1);
+    }
+    assert_eq!(world.carry(1), (0, false));
+}
+
+#[test]
+fn a_directory_is_worked_with_while_it_is_moved() {
+    let mut world = World::new();
+    world.put_all(&["a/1", "a/3", "a/5", "a/7"]);
+    world.renamed(large("a/", "b/")).unwrap();
+    world.carry(3);
+    // Before and behind what was carried over.
+    world.put_all(&["b/0", "b/4", "b/7", "b/new/x"]);
+    world.act(delete("b/1", false)).unwrap();
+    world.act(delete("b/5", false)).unwrap();
+    world.renamed(rename("b/7", "b/2")).unwrap();
+    world.renamed(rename("b/new/", "b/1/")).unwrap();
+    let all = ["b/", "b/0", "b/1/", "b/1/x", "b/2", "b/3", "b/4"];
+    assert_eq!(world.all(), all);
+
+    // Its old name, and what overlaps it, has to wait.
+    assert_eq!(world.put("a/1", NewContent::Empty), Err(ErrorCode::Overloaded));
+    assert_eq!(world.mkdir("a/", true), Err(ErrorCode::Overloaded));
+    assert_eq!(world.renamed(rename("b/2", "a/2")), Err(ErrorCode::Overloaded));
+    assert_eq!(world.renamed(large("b/", "c/")), Err(ErrorCode::Overloaded));
+    world.put("a", NewContent::Empty).unwrap();
+
+    while world.carry(2).1 {}
+    assert_eq!(world.all(), [&["a"], &all[..]].concat());
+    world.act(delete("a", false)).unwrap();
+    world.put("a/1", NewContent::Empty).unwrap();
+    world.act(delete("b/", true)).unwrap();
+    assert_eq!(world.all(), ["a/", "a/1"]);
+}
+
+#[test]
+fn a_command_carries_only_so_many_bytes_over() {
+    let mut world = World::new();
+    let text = |n: usize| vec![("k".to_owned(), "v".repeat(n))];
+    let count = RENAME_AT_ONCE_BYTES / 8_000 + 4;
+    for n in 0..count {
+        let described =
+            PutFile { user_metadata: text(8_000), ..put(&format!("a/{n:03}"), NewContent::Empty) };
+        world.act(Action::PutFile(described)).unwrap();
+    }
+    world.renamed(rename("a/", "b/")).unwrap();
+    assert_eq!(pending(&world.rows, tenant()).unwrap().moves.len(), 1, "the rest follows");
+    assert_eq!(world.all().len(), count + 1);
+    let (carried, more) = world.carry(1_000);
+    assert!(more && (carried as usize) < count, "{carried}");
+    while world.carry(1_000).1 {}
+    assert_eq!(world.all().len(), count + 1);
+    world.renamed(rename("b/000", "c")).unwrap();
+    assert!(pending(&world.rows, tenant()).unwrap().moves.is_empty());
+}
+
+#[test]
+fn nothing_is_brought_to_where_rows_still_wait() {
+    let mut world = World::new();
+    world.put_all(&["p/a/1", "p/a/2", "p/a/3", "x/a/1"]);
+    world.renamed(large("p/a/", "q/")).unwrap();
+    world.renamed(rename("p/", "r/")).unwrap();
+    assert_eq!(world.renamed(rename("x/", "p/")), Err(ErrorCode::Overloaded));
+    while world.carry(2).1 {}
+    world.renamed(rename("x/", "p/")).unwrap();
+    assert_eq!(world.all(), ["p/", "p/a/", "p/a/1", "q/", "q/1", "q/2", "q/3", "r/"]);
+}
+
+/// Before, all of one tenant came before any of the next.
+#[test]
+fn tenants_take_turns_with_what_is_carried_over() {
+    let mut rows = MemoryRows::new();
+    let ids = [1, 2, 3].map(TenantId::from_random);
+    assert_eq!(next_under_way(&rows, None).unwrap(), None);
+    for id in ids {
+        rows.insert(keys::moves(id), MovesRow::default().encode());
+    }
+    let turns = |rows: &MemoryRows| {
+        let mut last = None;
+        let mut next = || {
+            last = next_under_way(rows, last).unwrap();
+            last.unwrap()
+        };
+        [next(), next(), next(), next()]
+    };
+    assert_eq!(turns(&rows), [ids[0], ids[1], ids[2], ids[0]]);
+    rows.remove(&keys::moves(ids[1]));
+    assert_eq!(next_under_way(&rows, Some(ids[1])).unwrap(), Some(ids[2]));
+    assert_eq!(turns(&rows), [ids[0], ids[2], ids[0], ids[2]]);
+}
+
+#[test]
+fn only_so_many_large_directories_of_a_tenant_are_under_way() {
+    let mut world = World::new();
+    for n in 0..=RENAMES_UNDER_WAY_MAX {
+        world.put(&format!("{n}/f"), NewContent::Empty).unwrap();
+        world.put(&format!("{n}/g"), NewContent::Empty).unwrap();
+    }
+    for n in 0..RENAMES_UNDER_WAY_MAX {
+        world.renamed(large(&format!("{n}/"), &format!("new-{n}/"))).unwrap();
+    }
+    let last = || large(&format!("{RENAMES_UNDER_WAY_MAX}/"), "last/");
+    assert_eq!(world.renamed(last()), Err(ErrorCode::Overloaded));
+    while world.carry(1).1 {}
+    world.renamed(last()).unwrap();
+}
+
+#[test]
+fn a_deleted_directory_and_a_deleted_tenant_need_no_end_of_their_moves() {
+    let mut world = World::new();
+    world.put_all(&["a/1", "a/3", "a/5", "x/1", "x/2"]);
+    world.renamed(large("a/", "b/a/")).unwrap();
+    world.renamed(large("x/", "y/")).unwrap();
+    world.carry(2);
+    world.act(delete("b/", true)).unwrap();
+    assert_eq!(world.all(), ["y/", "y/1", "y/2"]);
+    while world.carry(2).1 {}
+    assert_eq!(world.all(), ["y/", "y/1", "y/2"]);
+}
+
+#[test]
+fn no_path_gets_too_long_by_a_rename() {
+    let mut world = World::new();
+    let deep = vec!["d"; PATH_DEPTH_MAX - 2].join("/");
+    let long = ["s".repeat(250), "s".repeat(250), "s".repeat(250), "s".repeat(200)].join("/");
+    world.put_all(&[&format!("deep/{deep}"), &format!("long/{long}"), "small/1", "small/2"]);
+    let longer = "n".repeat(80) + "/";
+    for make in [rename, large] {
+        assert_eq!(world.renamed(make("deep/", "x/y/z/")), Err(ErrorCode::InvalidPath));
+        assert_eq!(world.renamed(make("long/", &longer)), Err(ErrorCode::InvalidPath));
+    }
+    // Others of the tenant are no hindrance.
+    world.renamed(large("small/", &longer)).unwrap();
+    world.renamed(large("deep/", "x/deep/")).unwrap();
+}
+
+/// Any walk through a lens sees what one over rows under their own names does.
+#[test]
+fn walks_through_a_lens_are_walks() {
+    let mut world = World::new();
+    let paths = ["a/", "a/1", "a/2/x", "a/4", "aa", "b", "c/1", "c/3", "c/5", "d/1", "e"];
+    world.put_all(&paths.into_iter().filter(|p| !p.ends_with('/')).collect::<Vec<_>>());
+    world.renamed(large("c/", "0/")).unwrap();
+    world.renamed(large("a/", "bb/")).unwrap();
+    loop {
+        let lens = Lens::of(&world.rows, tenant()).unwrap();
+        let Some(lens) = lens else { break };
+        let names: Vec<Vec<u8>> = world
+            .all()
+            .into_iter()
+            .chain([String::new()])
+            .map(|p| keys::entry(tenant(), p.as_bytes()))
+            .collect();
+        let rows: MemoryRows = names.iter().map(|name| (name.clone(), Vec::new())).collect();
+        let ends: Vec<&str> =
+            ["", "0", "0/3", "a", "a/2", "b", "bb/", "bb/2", "bb/3", "c/", "c/4", "d/", "z"].into();
+        for (from, to, seek) in ends
+            .iter()
+            .flat_map(|a| ends.iter().map(move |b| (a, b)))
+            .flat_map(|(a, b)| ends.iter().map(move |c| (*a, *b, *c)))
+        {
+            let key = |path: &str| keys::entry(tenant(), path.as_bytes());
+            for order in [Order::Forward, Order::Reverse] {
+                let walk = |look: &dyn Fn(&mut crate::rows::Visit<'_>)| {
+                    let mut seen = Vec::new();
+                    look(&mut |name, _| {
+                        seen.push(name.to_vec());
+                        let ahead =
+                            if order == Order::Forward { *key(seek) > *name } else { *key(seek) < *name };
+                        Ok(if seen.len() == 2 && ahead { Walk::Seek(key(seek)) } else { Walk::On })
+                    });
+                    seen
+                };
+                let range = key(from)..key(to);
+                let expected = walk(&|visit| rows.walk(&range, order, visit).unwrap());
+                let seen = walk(&|visit| lens.walk(&world.rows, &range, order, visit).unwrap());
+                assert_eq!(seen, expected, "{from:?}..{to:?} {order:?}, then {seek:?}");
+            }
+        }
+        world.carry(1);
+    }
+}
+
+/// It takes several commands, and between two of them the directory gets another name, and another one its own.
+#[test]
+fn a_recursive_delete_goes_on_with_the_directory_that_it_began_with() {
+    let mut world = World::new();
+    world.op(Op::AgreeOn { version: STATE_VERSION });
+    for n in 0..DELETE_BATCH_MAX + 20 {
+        let command = world.command(Action::PutFile(put(&format!("d/{n}"), NewContent::Empty)));
+        world.send(&command).unwrap();
+    }
+    let new = PutFile { directory_seed: 0x6000, ..put("new/file", NewContent::Empty) };
+    world.act(Action::PutFile(new)).unwrap();
+    let Action::Delete(wanted) = delete("d/", true) else { panic!() };
+    let begun = world.act(Action::Delete(wanted.clone()));
+    let Ok(Answer::DeletedSome(directory, removed)) = begun else { panic!("{begun:?}") };
+    assert_eq!(removed as usize, DELETE_BATCH_MAX);
+    let rest = Action::DeleteRest(directory, wanted);
+    let nothing = Ok(Answer::Deleted { removed: 0, more: false });
+    world.renamed(rename("d/", "keep/")).unwrap();
+    assert_eq!(world.act(rest.clone()), nothing, "nothing has the name");
+    world.renamed(rename("new/", "d/")).unwrap();
+    assert_eq!(world.act(rest.clone()), nothing, "another one has it");
+    assert_eq!(world.list("d/", true, 0, "").0, ["d/file"]);
+    assert_eq!(world.list("keep/", true, 0, "").0.len(), 20);
+    world.renamed(rename("d/", "new/")).unwrap();
+    world.renamed(rename("keep/", "d/")).unwrap();
+    assert_eq!(world.act(rest), Ok(Answer::Deleted { removed: 21, more: false }));
+    assert_eq!(world.list("", true, 0, "").0, ["new/", "new/file"]);
+}

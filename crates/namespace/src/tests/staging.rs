@@ -1,0 +1,161 @@
+//! Contents that come with their bytes, on their way into volumes.
+
+use hay_common::model::Location;
+
+use super::*;
+use crate::staging::{Packed, PutStaged, oldest, staged_sums};
+
+impl World {
+    fn stage(&mut self, path: &str, n: u64, copy: u128) -> Result<Answer, ErrorCode> {
+        self.act(Action::PutStaged(staged(path, n, copy)))
+    }
+
+    /// How many are staged, and their bytes.
+    fn staged(&self) -> (u64, u64) {
+        let sums = staged_sums(&self.rows).unwrap();
+        (sums.contents, sums.bytes)
+    }
+
+    /// Needles as the packer stores them for all that is staged, with cookies from `cookie` on.
+    pub(super) fn stored(&self, cookie: u128) -> Vec<Packed> {
+        let oldest = oldest(&self.rows, 0, 100, 10_000).unwrap();
+        let one = |(nth, (number, row)): (usize, (u64, StagedRow))| Packed {
+            hash: row.hash,
+            number,
+            copy: Copy { id: row.copy, ..copy(cookie + nth as u128) },
+            spare: CopyId::from_random(900 + cookie + nth as u128),
+        };
+        oldest.into_iter().enumerate().map(one).collect()
+    }
+
+    pub(super) fn pack(&mut self, packed: &[Packed]) -> u64 {
+        let reply = self.op(Op::Pack { packed: packed.to_vec() });
+        audit(&self.rows);
+        let Reply::Swept { done, more: false } = reply else { panic!("{reply:?}") };
+        done
+    }
+
+    /// Where the first chunk of a file is, and whether its bytes came with it.
+    fn found(&self, path: &str) -> (Location, bool) {
+        let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
+        let (_, chunks) = query::resolve(&self.rows, &TOKEN, path, wanted).unwrap();
+        let staged = chunks[0].staged.clone();
+        assert!(staged.is_none() || staged == Some(data(chunks[0].chunk)));
+        (chunks[0].copy.location, staged.is_some())
+    }
+}
+
+#[test]
+fn the_bytes_come_and_go_with_the_file() {
+    let mut world = World::new();
+    world.stage("a", 1, 100).unwrap();
+    assert_eq!(world.found("a"), (Location::Staged { group: 0, number: 0 }, true));
+    world.stage("b", 1, 101).unwrap();
+    assert_eq!(world.staged(), (1, 50), "the tenant owns it");
+    world.stage("a", 2, 102).unwrap();
+    world.stage("b", 2, 103).unwrap();
+    assert_eq!((world.staged(), world.counters().copies), ((1, 50), 1), "nobody has the first any more");
+    assert_eq!(world.found("b"), (Location::Staged { group: 0, number: 1 }, true));
+    world.act(delete("a", false)).unwrap();
+    world.act(delete("b", false)).unwrap();
+    let counters = world.counters();
+    assert_eq!((world.staged(), counters.copies, counters.delete_queue), ((0, 0), 0, 0));
+}
+
+#[test]
+fn without_room_the_put_goes_on_as_if_no_bytes_had_come() {
+    let mut world = World::new();
+    let full =
+        |path: &str, n, copy| Action::PutStaged(PutStaged { staged_bytes_max: 99, ..staged(path, n, copy) });
+    let first = world.command(full("a", 1, 100));
+    let answer = world.send(&first).unwrap();
+    assert_eq!(world.act(full("b", 2, 101)), Err(ErrorCode::CopyGone));
+    world.act(full("b", 1, 102)).unwrap();
+    // An answer that was lost is given again, also by a filer that takes no bytes any more.
+    assert_eq!(world.send(&first), Ok(answer));
+    let Action::PutStaged(PutStaged { file, .. }) = first.action.clone() else { panic!() };
+    assert_eq!(world.send(&ClientCommand { action: Action::PutFile(file), ..first }), Ok(answer));
+    assert_eq!(world.staged(), (1, 50));
+}
+
+/// The filer takes no bytes, so the same put goes on with a copy in a volume, under the same number.
+#[test]
+fn a_first_try_that_comes_after_its_successor_brings_nothing_back() {
+    let mut world = World::new();
+    let refused = world.command(Action::PutStaged(PutStaged { staged_bytes_max: 0, ..staged("a", 1, 100) }));
+    assert_eq!(world.send(&refused), Err(ErrorCode::CopyGone));
+    let next = ClientCommand { action: Action::PutFile(put("a", with_copy(1, 101))), ..refused.clone() };
+    let answer = world.send(&next).unwrap();
+    world.act(delete("a", false)).unwrap();
+    // Sent when there was room still, and held up somewhere.
+    let late = ClientCommand { action: Action::PutStaged(staged("a", 1, 100)), ..refused };
+    assert_eq!(world.send(&late), Ok(answer));
+    assert_eq!(world.resolve("a", WantedChunks::default()), Err(ErrorCode::NotFound));
+    assert_eq!(world.staged(), (0, 0));
+}
+
+#[test]
+fn only_a_file_of_one_chunk_comes_with_its_bytes() {
+    let mut world = World::new();
+    for content in [NewContent::Empty, with_copy(1, 100)] {
+        let wanted = PutStaged { file: put("a", content), ..staged("a", 1, 101) };
+        assert_eq!(world.act(Action::PutStaged(wanted)), Err(ErrorCode::InvalidArgument));
+    }
+    assert_eq!(world.staged(), (0, 0), "a refusal leaves nothing");
+}
+
+#[test]
+fn packed_copies_are_where_their_needles_are_and_other_needles_are_collected() {
+    let mut world = World::new();
+    for n in 1..=4 {
+        world.stage(&format!("f{n}"), n, 100 + u128::from(n)).unwrap();
+    }
+    let (first, second) = (world.stored(10), world.stored(20));
+    // While needles were stored one file went, and one copy was found damaged.
+    world.act(delete("f1", false)).unwrap();
+    let report = Action::ReportDamaged { hash: chunk(2).hash, copy: CopyId::from_random(102) };
+    world.act(report).unwrap();
+    assert_eq!(world.pack(&first), 3);
+    assert_eq!((world.staged(), world.counters().delete_queue), ((0, 0), 1), "the needle of what went");
+    assert_eq!(world.found("f3"), (first[2].copy.location, false));
+    let damaged = CopyRow::decode(&world.rows[&keys::copy(&chunk(2).hash, first[1].copy.id)]).unwrap();
+    assert_eq!((damaged.copy.state, damaged.copy.location), (CopyState::Damaged, first[1].copy.location));
+    // The same again changes nothing; what another packer stored is spare.
+    assert_eq!(world.pack(&first), 0);
+    assert_eq!(world.counters().delete_queue, 1);
+    assert_eq!(world.pack(&second), 0);
+    assert_eq!((world.counters().delete_queue, world.counters().copies), (5, 8));
+    assert_eq!(world.found("f3"), (first[2].copy.location, false));
+}
+
+#[test]
+fn a_damaged_staged_copy_gives_way_to_the_next_that_comes() {
+    let mut world = World::new();
+    world.stage("a", 1, 100).unwrap();
+    let report = Action::ReportDamaged { hash: chunk(1).hash, copy: CopyId::from_random(100) };
+    world.act(report).unwrap();
+    world.stage("b", 1, 101).unwrap();
+    assert_eq!(world.found("a"), (Location::Staged { group: 0, number: 1 }, true));
+    assert_eq!(world.staged(), (1, 50));
+}
+
+#[test]
+fn a_large_file_may_count_on_a_staged_copy() {
+    let mut world = World::new();
+    world.stage("small", 1, 100).unwrap();
+    let manifest = ManifestId::from_random(5);
+    let chunks = vec![
+        ChunkRef { chunk: chunk(1), new_copy: None },
+        ChunkRef { chunk: chunk(2), new_copy: Some(copy(101)) },
+    ];
+    let size = chunks.iter().map(|wanted| u64::from(wanted.chunk.size)).sum();
+    world
+        .act(Action::AddReferences(AddReferences { manifest, first_number: 0, first_offset: 0, chunks }))
+        .unwrap();
+    let root = hay_common::manifest::content_hash(&[chunk(1), chunk(2)]);
+    world.put("large", NewContent::Manifest { id: manifest, root, chunk_count: 2, size }).unwrap();
+    world.act(delete("small", false)).unwrap();
+    assert_eq!(world.found("large"), (Location::Staged { group: 0, number: 0 }, true));
+    let read = query::read_manifest(&world.rows, &TOKEN, manifest, 0, 2).unwrap();
+    assert_eq!(read.iter().map(|found| found.staged.is_some()).collect::<Vec<_>>(), [true, false]);
+}

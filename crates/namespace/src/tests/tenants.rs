@@ -1,0 +1,382 @@
+//! Tenants and keys: who may what, and what is left when one ends.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::tenants::query::{TenantInfo, WhichTenants, tenant_keys, tenants};
+
+pub(super) fn id(n: u128) -> TenantId {
+    TenantId::from_random(n << 64)
+}
+
+pub(super) fn token(n: u8) -> TokenHash {
+    TokenHash([n; 32])
+}
+
+pub(super) fn change(change: Change) -> Action {
+    Action::Administer(Administer { change, idempotency: None })
+}
+
+pub(super) fn create(name: &str, n: u128) -> Action {
+    change(Change::CreateTenant { name: name.to_owned(), tenant: id(n), root: EntryId::from_random(n << 8) })
+}
+
+pub(super) fn create_key(tenant: TenantId, name: &str, n: u8, access: Access) -> Action {
+    let principal = PrincipalId::from_random(u128::from(n) << 8);
+    change(Change::CreateKey { tenant, name: name.to_owned(), principal, token: token(n), access })
+}
+
+pub(super) fn revoke(tenant: TenantId, name: &str) -> Action {
+    change(Change::RevokeKey { tenant, name: name.to_owned() })
+}
+
+pub(super) fn end(tenant: TenantId) -> Action {
+    change(Change::DeleteTenant { tenant })
+}
+
+impl World {
+    /// As [`World::act`], by another token.
+    pub(super) fn act_as(&mut self, token: TokenHash, action: Action) -> Result<Answer, ErrorCode> {
+        let command = ClientCommand { token, ..self.command(action) };
+        let result = self.send(&command);
+        audit(&self.rows);
+        result
+    }
+
+    /// An administrator in the tree of another tenant.
+    pub(super) fn act_in(
+        &mut self,
+        token: TokenHash,
+        tree: TenantId,
+        action: Action,
+    ) -> Result<Answer, ErrorCode> {
+        let command = ClientCommand { token, ..self.command(action) };
+        let reply = self.op(Op::ClientIn { tree, command });
+        audit(&self.rows);
+        match reply {
+            Reply::Client(result) => result.map_err(|f| f.code),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Two tenants, `a` with key 1 and `b` with key 2.
+    pub(super) fn with_two() -> Self {
+        let mut world = Self::new();
+        for (name, n) in [("a", 1), ("b", 2)] {
+            assert_eq!(world.act(create(name, n)), Ok(Answer::Tenant { id: id(n) }));
+            world.act(create_key(id(n), "first", n as u8, Access::Write)).unwrap();
+        }
+        world
+    }
+
+    fn reads(&self, token: TokenHash, path: &str) -> Result<u64, ErrorCode> {
+        self.reads_in(Caller { token, tree: None }, path)
+    }
+
+    pub(super) fn reads_in(&self, caller: Caller, path: &str) -> Result<u64, ErrorCode> {
+        code(query::resolve(&self.rows, caller, path, WantedChunks::default()).map(|(entry, _)| entry.size))
+    }
+
+    fn tenants(&self, which: WhichTenants) -> Vec<TenantInfo> {
+        tenants(&self.rows, &TOKEN, &which).unwrap().0
+    }
+
+    /// Everything that the background does, until nothing is left to do. Returns the commands that it took.
+    pub(super) fn sweep(&mut self) -> usize {
+        for count in 1.. {
+            let drained = self.op(Op::Drain);
+            audit(&self.rows);
+            let cleared = self.op(Op::ClearTenants);
+            audit(&self.rows);
+            let idle = Reply::Swept { done: 0, more: false };
+            if drained == idle && cleared == idle {
+                return count;
+            }
+            assert!(count < 10_000, "the sweep never ends");
+        }
+        unreachable!()
+    }
+}
+
+pub(super) fn code<T>(result: Result<T, Refusal>) -> Result<T, ErrorCode> {
+    match result {
+        Ok(value) => Ok(value),
+        Err(Refusal::Failure(failure)) => Err(failure.code),
+        Err(Refusal::Rows(error)) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn the_administrators_tenant_stays_also_where_its_key_has_no_name() {
+    let mut world = World::with_two();
+    assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
+    // As it was written before keys had names.
+    let names = keys::tenant_keys(tenant());
+    world.rows.retain(|key, _| !names.contains(key));
+    assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
+    world.act(end(id(1))).unwrap();
+}
+
+#[test]
+fn tenants_never_see_each_others_trees() {
+    let mut world = World::with_two();
+    world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
+    world.act_as(token(2), Action::PutFile(put("f", with_copy(2, 200)))).unwrap();
+    assert_eq!(world.reads(token(1), "f"), Ok(101));
+    assert_eq!(world.reads(token(2), "f"), Ok(102));
+    assert_eq!(world.reads(TOKEN, "f"), Err(ErrorCode::NotFound));
+    // Knowing what another has gives nothing of it.
+    let claim = put("g", without_copy(1));
+    assert_eq!(world.act_as(token(2), Action::PutFile(claim)), Err(ErrorCode::CopyGone));
+    world.act_as(token(2), delete("f", false)).unwrap();
+    assert_eq!(world.reads(token(1), "f"), Ok(101));
+}
+
+#[test]
+fn only_an_administrator_changes_who_there_is_and_enters_other_trees() {
+    let mut world = World::with_two();
+    for action in [
+        create("c", 3),
+        end(id(2)),
+        end(id(1)),
+        create_key(id(1), "more", 9, Access::Write),
+        revoke(id(1), "first"),
+    ] {
+        assert_eq!(world.act_as(token(1), action), Err(ErrorCode::Forbidden));
+    }
+    let all = WhichTenants::All { after: String::new(), limit: 0 };
+    for which in [all, WhichTenants::Named("a".into()), WhichTenants::Deleted] {
+        assert_eq!(code(tenants(&world.rows, &token(1), &which)), Err(ErrorCode::Forbidden));
+    }
+    assert_eq!(code(tenant_keys(&world.rows, &token(1), id(1), "", 0)), Err(ErrorCode::Forbidden));
+    let own = tenants(&world.rows, &token(1), &WhichTenants::Own).unwrap().0;
+    assert_eq!(own[0].name, "a");
+
+    let file = || Action::PutFile(put("f", with_copy(1, 100)));
+    // Whether there is such a tenant is told to nobody else.
+    for tree in [id(2), id(7)] {
+        assert_eq!(world.act_in(token(1), tree, file()), Err(ErrorCode::NotFound));
+        assert_eq!(
+            world.reads_in(Caller { token: token(1), tree: Some(tree) }, ""),
+            Err(ErrorCode::NotFound)
+        );
+    }
+    world.act_in(token(1), id(1), file()).unwrap();
+    world.act_in(TOKEN, id(2), file()).unwrap();
+    assert_eq!(world.act_in(TOKEN, id(7), file()), Err(ErrorCode::NotFound));
+    assert_eq!(world.reads(token(2), "f"), Ok(101));
+    assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(2)) }, "f"), Ok(101));
+    assert_eq!(world.tenants(WhichTenants::Named("b".into()))[0].usage.files, 1);
+}
+
+#[test]
+fn keys_may_what_they_say_until_they_are_revoked() {
+    let mut world = World::with_two();
+    world.act(create_key(id(1), "reader", 3, Access::Read)).unwrap();
+    world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
+    assert_eq!(world.reads(token(3), "f"), Ok(101));
+    let file = || Action::PutFile(put("g", with_copy(1, 100)));
+    assert_eq!(world.act_as(token(3), file()), Err(ErrorCode::Forbidden));
+
+    let names = |world: &World| {
+        let keys = tenant_keys(&world.rows, &TOKEN, id(1), "", 0).unwrap().0;
+        keys.into_iter().map(|key| key.name).collect::<Vec<_>>()
+    };
+    assert_eq!(names(&world), ["first", "reader"]);
+    assert_eq!(tenant_keys(&world.rows, &TOKEN, id(1), "", 1).unwrap().0.len(), 1);
+    assert_eq!(tenant_keys(&world.rows, &TOKEN, id(1), "first", 1).unwrap().0[0].name, "reader");
+    for (wanted, refused) in [
+        (create_key(id(1), "first", 9, Access::Read), ErrorCode::AlreadyExists),
+        (create_key(id(1), "other", 2, Access::Read), ErrorCode::AlreadyExists),
+        (create_key(id(1), "a/b", 9, Access::Read), ErrorCode::InvalidArgument),
+        (create_key(id(7), "first", 9, Access::Read), ErrorCode::NotFound),
+        (revoke(id(1), "nobody"), ErrorCode::NotFound),
+        (revoke(id(7), "first"), ErrorCode::NotFound),
+    ] {
+        assert_eq!(world.act(wanted), Err(refused));
+    }
+    let first = world.command(revoke(id(1), "first"));
+    assert_eq!(world.send(&first), Ok(Answer::Done));
+    assert_eq!(world.act_as(token(1), file()), Err(ErrorCode::Unauthenticated));
+    assert_eq!(world.reads(token(1), "f"), Err(ErrorCode::Unauthenticated));
+    assert_eq!(world.reads(token(3), "f"), Ok(101));
+    // Its name is free again, and the command that freed it acts once.
+    world.act(create_key(id(1), "first", 4, Access::Write)).unwrap();
+    assert_eq!(world.send(&first), Ok(Answer::Done));
+    assert_eq!(world.reads(token(4), "f"), Ok(101));
+}
+
+#[test]
+fn nobody_locks_himself_out() {
+    let mut world = World::new();
+    let keys = tenant_keys(&world.rows, &TOKEN, tenant(), "", 0).unwrap().0;
+    assert!(keys.len() == 1 && keys[0].administrator && keys[0].name.starts_with("administrator-"));
+    assert_eq!(world.act(revoke(tenant(), &keys[0].name)), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
+    // A second one, as `--new-token` makes it, may revoke the first.
+    let Op::Bootstrap(first) = bootstrap().op else { panic!() };
+    let second = Bootstrap { principal: PrincipalId::from_random(0x55), token: token(5), ..first };
+    assert!(matches!(world.op(Op::Bootstrap(second)), Reply::Bootstrapped(Ok(_))));
+    assert_eq!(world.act_as(token(5), revoke(tenant(), &keys[0].name)), Ok(Answer::Done));
+    assert_eq!(world.reads(TOKEN, ""), Err(ErrorCode::Unauthenticated));
+}
+
+#[test]
+fn a_first_key_from_before_keys_had_names_gets_one() {
+    let mut world = World::new();
+    let key = world.rows.keys().find(|key| key[0] == keys::Family::TenantKey as u8).cloned().unwrap();
+    let row = world.rows.remove(&key).unwrap();
+    world.op(bootstrap().op);
+    assert_eq!(world.rows.get(&key), Some(&row));
+}
+
+#[test]
+fn names_of_tenants_are_names() {
+    let mut world = World::new();
+    let long = "n".repeat(SEGMENT_BYTES_MAX + 1);
+    for name in ["", ".", "..", "a/b", "a\nb", " a", "a ", long.as_str()] {
+        assert_eq!(world.act(create(name, 1)), Err(ErrorCode::InvalidArgument), "{name:?}");
+    }
+    assert_eq!(world.act(create("default", 1)), Err(ErrorCode::AlreadyExists));
+    for (n, name) in ["b", "Größe & Co.", "a"].into_iter().enumerate() {
+        world.act(create(name, n as u128 + 1)).unwrap();
+    }
+    let page = |after: &str| {
+        let which = WhichTenants::All { after: after.into(), limit: 2 };
+        let (page, more) = tenants(&world.rows, &TOKEN, &which).unwrap();
+        (page.into_iter().map(|t| t.name).collect::<Vec<_>>(), more)
+    };
+    assert_eq!(page(""), (vec!["Größe & Co.".to_owned(), "a".to_owned()], true));
+    assert_eq!(page("a"), (vec!["b".to_owned(), "default".to_owned()], false));
+}
+
+#[test]
+fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
+    let mut world = World::with_two();
+    let files = DELETE_BATCH_MAX + 30;
+    for n in 0..files {
+        let file = put(&format!("d{}/f{n}", n % 7), with_copy(n as u64 % 5, 0x100 + n as u128));
+        let command = ClientCommand { token: token(1), ..world.command(Action::PutFile(file)) };
+        world.send(&command).unwrap();
+    }
+    world.act_as(token(2), Action::PutFile(put("f", with_copy(1, 1)))).unwrap();
+    let add = AddReferences {
+        manifest: ManifestId::from_random(1),
+        first_number: 0,
+        first_offset: 0,
+        chunks: vec![ChunkRef { chunk: chunk(9), new_copy: Some(copy(9)) }],
+    };
+    world.act_as(token(1), Action::AddReferences(add)).unwrap();
+
+    let command = world.command(end(id(1)));
+    assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
+    assert_eq!(world.reads(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
+    assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(1)) }, ""), Err(ErrorCode::NotFound));
+    let left = world.tenants(WhichTenants::Deleted);
+    assert_eq!((left[0].name.as_str(), left[0].usage.files), ("a", files as u64));
+    // The name may be another's at once, under an id that was never used.
+    assert_eq!(world.act(create("a", 1)), Err(ErrorCode::InvalidArgument));
+    world.act(create("a", 3)).unwrap();
+    world.act(create_key(id(3), "first", 3, Access::Write)).unwrap();
+    assert_eq!(world.reads(token(3), "d1/f1"), Err(ErrorCode::NotFound));
+    // Sent again the command does not reach the new one.
+    assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
+    assert_eq!(world.act(end(id(1))), Err(ErrorCode::NotFound));
+
+    assert_eq!(world.op(Op::ClearTenants), Reply::Swept { done: DELETE_BATCH_MAX as u64, more: true });
+    assert!(world.sweep() > 3);
+    assert!(world.tenants(WhichTenants::Deleted).is_empty());
+    let of_first = |key: &&Vec<u8>| key.windows(16).any(|part| part == id(1).as_bytes());
+    assert_eq!(world.rows.keys().find(of_first), None, "something is left of it");
+    assert_eq!(world.reads(token(2), "f"), Ok(101));
+    assert_eq!(world.reads(token(3), ""), Ok(0));
+    assert_eq!(world.counters().references, 1);
+}
+
+/// What a simple reference knows of one tenant.
+#[derive(Default)]
+struct Known {
+    id: u128,
+    files: BTreeMap<String, u64>,
+}
+
+/// Tenants come and go, and what each sees is its own.
+#[test]
+fn random_tenants_never_mix() {
+    for seed in 0..12 {
+        println!("seed {seed}");
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut world = World::new();
+        let mut known: BTreeMap<u8, Known> = BTreeMap::new();
+        for step in 1..400u128 {
+            let n = rng.random_range(1..5u8);
+            let action = match rng.random_range(0..12) {
+                0 => {
+                    let created = world.act(create(&format!("t{n}"), step));
+                    assert_eq!(created.is_ok(), !known.contains_key(&n));
+                    if created.is_ok() {
+                        world.act(create_key(id(step), "k", n, Access::Write)).unwrap();
+                        known.insert(n, Known { id: step, ..Known::default() });
+                    }
+                    continue;
+                }
+                1 if rng.random_range(0..3) == 0 => {
+                    if let Some(gone) = known.remove(&n) {
+                        world.act(end(id(gone.id))).unwrap();
+                    }
+                    continue;
+                }
+                2 | 3 => {
+                    let op = if rng.random() { Op::Drain } else { Op::ClearTenants };
+                    world.op(op);
+                    continue;
+                }
+                4 | 5 => delete(&format!("f{}", rng.random_range(0..4)), false),
+                _ => {
+                    let content = with_copy(rng.random_range(0..5), rng.random());
+                    Action::PutFile(put(&format!("f{}", rng.random_range(0..4)), content))
+                }
+            };
+            let result = world.act_as(token(n), action.clone());
+            let Some(tenant) = known.get_mut(&n) else {
+                assert_eq!(result, Err(ErrorCode::Unauthenticated));
+                continue;
+            };
+            match action {
+                Action::PutFile(PutFile { path, content: NewContent::Chunk(wanted), .. }) => {
+                    result.unwrap();
+                    tenant.files.insert(path, u64::from(wanted.chunk.size));
+                }
+                Action::Delete(gone) => assert_eq!(result.is_ok(), tenant.files.remove(&gone.path).is_some()),
+                other => panic!("{other:?}"),
+            }
+            for (n, tenant) in &known {
+                let (entries, _) = query::list(&world.rows, &token(*n), &ListQuery::default()).unwrap();
+                let seen: BTreeMap<_, _> = entries.into_iter().map(|e| (e.path, e.size)).collect();
+                assert_eq!(seen, tenant.files, "what tenant {n} sees");
+            }
+        }
+        for tenant in known.into_values() {
+            world.act(end(id(tenant.id))).unwrap();
+        }
+        world.sweep();
+        assert_eq!(world.counters().references, 0);
+    }
+}
+
+/// Who names a tenant by its name can't find its id again once it is gone.
+#[test]
+fn a_repeated_request_hears_which_tenant_it_ended_whomever_it_names_now() {
+    let mut world = World::with_two();
+    let end_as = |tenant| {
+        let idempotency = Some(Idempotency { key: "k".to_owned(), fingerprint: [1; 32] });
+        Action::Administer(Administer { change: Change::DeleteTenant { tenant }, idempotency })
+    };
+    for named in [id(1), id(7), id(2)] {
+        assert_eq!(world.act(end_as(named)), Ok(Answer::Tenant { id: id(1) }));
+    }
+    assert_eq!(world.reads(token(2), ""), Ok(0), "another is still there");
+}

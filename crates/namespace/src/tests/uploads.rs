@@ -1,0 +1,349 @@
+//! Uploads that take several requests.
+
+use hay_common::ids::UploadId;
+use hay_permissions::Relation;
+
+use super::tenants::{code, id as tenant_id, token};
+use super::*;
+use crate::model::uploading::{Uploads, cut, part};
+use crate::permissions::{Grantee, Permit, PermitChange};
+use crate::schema::uploads::Arrival;
+use crate::uploads::query::{Found, find, list, list_all};
+use crate::uploads::{Arrived, BeginUpload, CompleteUpload, Seen, TakeChunks, Uploading};
+
+const PIECE: u32 = 256 << 10;
+const PIECES: Arrival = Arrival::Pieces { bytes: PIECE };
+const HOUR_MS: u64 = 3_600_000;
+
+fn id(n: u128) -> UploadId {
+    UploadId::from_random(n)
+}
+
+fn begin(n: u128, path: &str, arrival: Arrival, size: Option<u64>) -> BeginUpload {
+    let file = put(path, NewContent::Empty);
+    let (note, life_ms) = (String::new(), 8 * HOUR_MS);
+    BeginUpload { upload: id(n), file, size, arrival, digest: None, note, life_ms }
+}
+
+fn take(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
+    let refs = chunks.into_iter().map(|chunk| {
+        let (front, _) = chunk.hash.0.split_first_chunk().unwrap();
+        ChunkRef { chunk, new_copy: Some(copy(u128::from_be_bytes(*front) ^ u128::from(offset))) }
+    });
+    let chunks = Arrived::Here(refs.collect());
+    Action::Upload(Uploading::Take(TakeChunks { upload: id(n), offset, behind: None, chunks }))
+}
+
+fn complete(n: u128, path: &str, chunks: &[Chunk]) -> Action {
+    let bytes = chunks.iter().map(|chunk| u64::from(chunk.size)).sum();
+    let seen = Seen { chunks: chunks.len() as u32, bytes, replaced: 0 };
+    let root = hay_common::manifest::content_hash(chunks);
+    Action::Upload(Uploading::Complete(CompleteUpload { upload: id(n), path: path.to_owned(), seen, root }))
+}
+
+impl World {
+    fn begin_upload(&mut self, wanted: BeginUpload) -> Result<(), ErrorCode> {
+        self.act(Action::Upload(Uploading::Begin(wanted))).map(drop)
+    }
+
+    fn has_upload(&self, token: &TokenHash, n: u128) -> bool {
+        matches!(find(&self.rows, token.into(), id(n)), Ok(Found::Open(_)))
+    }
+}
+
+#[test]
+fn random_histories_of_uploads_agree_with_the_reference() {
+    for seed in 0..60 {
+        let run = std::panic::catch_unwind(|| Uploads::new(&mut MemoryRows::new(), seed).run(200));
+        assert!(run.is_ok(), "seed {seed}");
+    }
+}
+
+#[test]
+fn what_an_upload_can_be() {
+    let mut world = World::new();
+    world.put("d/x", NewContent::Empty).unwrap();
+    let pieces = |bytes: usize| Arrival::Pieces { bytes: bytes as u32 };
+    for (wanted, expected) in [
+        (begin(1, "a", PIECES, None), Ok(())),
+        (begin(1, "a", PIECES, None), Err(ErrorCode::InvalidArgument)),
+        (begin(2, "a", Arrival::InOrder, Some(FILE_BYTES_MAX)), Ok(())),
+        (begin(3, "a", Arrival::InOrder, Some(FILE_BYTES_MAX + 1)), Err(ErrorCode::TooLarge)),
+        (begin(4, "a", Arrival::InOrder, Some(u64::MAX)), Err(ErrorCode::TooLarge)),
+        (begin(5, "a", pieces(UPLOAD_PIECE_BYTES_MIN - 1), None), Err(ErrorCode::InvalidArgument)),
+        (begin(6, "a", pieces(UPLOAD_PIECE_BYTES_MAX + 1), None), Err(ErrorCode::InvalidArgument)),
+        (begin(7, "a", pieces(UPLOAD_PIECE_BYTES_MAX), Some(FILE_BYTES_MAX)), Ok(())),
+        // 1,048,576 chunks of 256 KiB, and a byte.
+        (begin(8, "a", PIECES, Some(1 << 38)), Ok(())),
+        (begin(9, "a", PIECES, Some((1 << 38) + 1)), Err(ErrorCode::TooLarge)),
+        (begin(10, "", PIECES, None), Err(ErrorCode::InvalidArgument)),
+        (begin(11, "", Arrival::InOrder, None), Ok(())),
+        (begin(12, "d", PIECES, None), Err(ErrorCode::IsDirectory)),
+        (begin(13, "d/x/y", PIECES, None), Err(ErrorCode::NotDirectory)),
+        (begin(14, "../a", PIECES, None), Err(ErrorCode::InvalidPath)),
+        (BeginUpload { life_ms: 0, ..begin(15, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
+        (BeginUpload { life_ms: u64::MAX, ..begin(16, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
+        (
+            BeginUpload { note: "x".repeat(UPLOAD_NOTE_BYTES_MAX + 1), ..begin(17, "a", PIECES, None) },
+            Err(ErrorCode::TooLarge),
+        ),
+    ] {
+        assert_eq!(world.begin_upload(wanted.clone()), expected, "{wanted:?}");
+    }
+    for (offset, chunks, expected) in [
+        (0, cut(1, u64::from(PIECE)), Ok(Answer::Added)),
+        (0, cut(1, u64::from(PIECE) + 1), Err(ErrorCode::InvalidArgument)),
+        (1, cut(1, 5), Err(ErrorCode::InvalidArgument)),
+        (0, vec![part(1, 5), part(2, 5)], Err(ErrorCode::InvalidArgument)),
+        (0, Vec::new(), Err(ErrorCode::InvalidArgument)),
+        (1 << 38, cut(1, 5), Err(ErrorCode::TooLarge)),
+        (u64::MAX - u64::MAX % u64::from(PIECE), cut(1, 5), Err(ErrorCode::InvalidArgument)),
+    ] {
+        assert_eq!(world.act(take(1, offset, chunks)), expected, "from byte {offset}");
+    }
+}
+
+#[test]
+fn an_upload_lives_on_while_something_comes() {
+    let mut world = World::new();
+    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
+    world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
+    world.advance(5 * HOUR_MS);
+    world.act(take(1, 0, cut(1, 9))).unwrap();
+    world.advance(4 * HOUR_MS);
+    world.op(Op::Expire);
+    assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&TOKEN, 2));
+    assert_eq!(world.act(take(2, 0, cut(1, 9))), Err(ErrorCode::NotFound));
+    world.advance(5 * HOUR_MS);
+    world.op(Op::Expire);
+    assert!(!world.has_upload(&TOKEN, 1));
+    world.op(Op::Drain);
+    let counters = world.counters();
+    assert_eq!((counters.references, counters.manifests_unpublished, counters.delete_queue), (0, 0, 1));
+}
+
+#[test]
+fn what_has_come_counts_against_the_quota_and_stays_when_that_is_full() {
+    let mut world = World::new();
+    let limit = |hard_bytes| {
+        let change = Change::SetQuota { tenant: tenant(), quota: Quota { hard_bytes, ..Quota::default() } };
+        Action::Administer(Administer { change, idempotency: None })
+    };
+    world.act(limit(Some(2 * u64::from(PIECE)))).unwrap();
+    let whole = 3 * u64::from(PIECE);
+    assert_eq!(world.begin_upload(begin(1, "a", PIECES, Some(whole))), Err(ErrorCode::QuotaExceeded));
+    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
+    let piece = |n: u64| cut(n, u64::from(PIECE));
+    for n in 0..2 {
+        world.act(take(1, n * u64::from(PIECE), piece(n))).unwrap();
+    }
+    assert_eq!(world.act(take(1, 2 * u64::from(PIECE), piece(2))), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.put("other", with_copy(1, 1)), Err(ErrorCode::QuotaExceeded));
+    // The same piece anew takes no more room, and what is there can be completed.
+    world.act(take(1, 0, piece(0))).unwrap();
+    world.act(complete(1, "a", &[piece(0), piece(1)].concat())).unwrap();
+    assert_eq!(world.resolve("a", WantedChunks::default()).unwrap().1, 2 * u64::from(PIECE));
+    // Also where the limit is lower by then: it counts already, as one chunk or as many.
+    world.act(limit(None)).unwrap();
+    world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
+    world.act(take(2, 0, piece(5))).unwrap();
+    world.act(limit(Some(1))).unwrap();
+    world.act(complete(2, "b", &piece(5))).unwrap();
+}
+
+#[test]
+fn conditions_are_looked_at_when_it_begins_and_when_it_is_complete() {
+    let mut world = World::new();
+    let condition = Condition { if_none_match_any: true, ..Condition::default() };
+    let creates = |n, path| {
+        let begun = begin(n, path, PIECES, Some(9));
+        BeginUpload { file: PutFile { condition: condition.clone(), ..begun.file }, ..begun }
+    };
+    world.begin_upload(creates(1, "a")).unwrap();
+    world.act(take(1, 0, cut(1, 9))).unwrap();
+    world.put("a", with_copy(1, 1)).unwrap();
+    assert_eq!(world.begin_upload(creates(2, "a")), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(world.act(complete(1, "a", &cut(1, 9))), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(world.act(complete(1, "b", &cut(1, 9))), Err(ErrorCode::InvalidArgument), "another path");
+    // It stays, and the name may become free.
+    world.act(delete("a", false)).unwrap();
+    world.act(complete(1, "a", &cut(1, 9))).unwrap();
+}
+
+#[test]
+fn an_upload_is_its_principals_alone() {
+    let mut world = World::new();
+    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
+    let other = TokenHash([9; 32]);
+    let row = TokenRow::new(PrincipalId::from_random(78), tenant(), Access::Write);
+    world.rows.insert(keys::token(&other), row.encode());
+    for action in [
+        take(1, 0, cut(1, 9)),
+        complete(1, "a", &[]),
+        Action::Upload(Uploading::Abort { upload: id(1), begun_by: None }),
+    ] {
+        let command = ClientCommand { token: other, ..world.command(action) };
+        assert_eq!(world.send(&command), Err(ErrorCode::NotFound));
+    }
+    assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&other, 1));
+    let of = |token: &TokenHash| list(&world.rows, token.into(), None, 9).unwrap().0.len();
+    assert_eq!((of(&TOKEN), of(&other)), (1, 0));
+    let manifest = ManifestId(id(1).0);
+    let reads = |token: &TokenHash| query::read_manifest(&world.rows, token, manifest, 0, 1).is_ok();
+    assert!(reads(&TOKEN) && !reads(&other));
+    let command = ClientCommand {
+        token: READER,
+        ..world.command(Action::Upload(Uploading::Begin(begin(2, "b", PIECES, None))))
+    };
+    assert_eq!(world.send(&command), Err(ErrorCode::Forbidden));
+}
+
+/// Whose rights are over holds the room of the tenant no longer than that one likes.
+#[test]
+fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
+    let mut world = World::with_two();
+    world.op(Op::AgreeOn { version: STATE_VERSION });
+    let (a, b, tree) = (token(1), token(2), Some(tenant_id(1)));
+    for (n, path) in [(1, "open/x"), (2, "shut/x")] {
+        let put = PutFile {
+            entry_id: EntryId::from_random(n),
+            directory_seed: n << 9,
+            ..put(path, NewContent::Empty)
+        };
+        world.act_as(a, Action::PutFile(put)).unwrap();
+    }
+    let permit = |path: &str, change| {
+        let to = Grantee::Tenant { name: "b".into() };
+        Action::Permit(Permit { path: path.to_owned(), to, change, idempotency: None })
+    };
+    for path in ["open/", "shut/"] {
+        let change = PermitChange::Grant { relation: Relation::EDITOR, expires_ms: None };
+        world.act_as(a, permit(path, change)).unwrap();
+    }
+    let begun = Action::Upload(Uploading::Begin(begin(1, "shut/large", PIECES, None)));
+    world.act_in(b, tenant_id(1), begun).unwrap();
+    world.act_in(b, tenant_id(1), take(1, 0, cut(1, PIECE.into()))).unwrap();
+    world.act_as(a, permit("shut/", PermitChange::Revoke { relation: None })).unwrap();
+    // He may still store elsewhere in the tree.
+    let more = take(1, PIECE.into(), cut(2, PIECE.into()));
+    assert_eq!(world.act_in(b, tenant_id(1), more), Err(ErrorCode::NotFound));
+
+    let all =
+        |world: &World, token, tree, after| code(list_all(&world.rows, Caller { token, tree }, after, 1));
+    assert_eq!(all(&world, b, tree, None), Err(ErrorCode::NotFound));
+    assert_eq!(all(&world, b, None, None), Ok((Vec::new(), false)));
+    let (found, more) = all(&world, a, None, None).unwrap();
+    let [upload] = found.as_slice() else { panic!("{found:?}") };
+    assert_eq!((upload.id, upload.bytes, more), (id(1), PIECE.into(), false));
+    assert_eq!(all(&world, a, None, Some((upload.begun_by, upload.id))), Ok((Vec::new(), false)));
+    let abort = |begun_by| Action::Upload(Uploading::Abort { upload: id(1), begun_by });
+    assert_eq!(world.act_as(a, abort(None)), Err(ErrorCode::NotFound), "it is not his own");
+    let by_name = abort(Some(upload.begun_by));
+    assert_eq!(world.act_in(b, tenant_id(1), by_name.clone()), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_as(a, by_name), Ok(Answer::Abandoned));
+    assert_eq!(all(&world, a, None, None), Ok((Vec::new(), false)));
+}
+
+/// A million chunks of a byte would be a million rows.
+#[test]
+fn only_the_last_chunk_is_short() {
+    let mut world = World::new();
+    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
+    let piece = u64::from(PIECE);
+    let (done, refused) = (Ok(Answer::Added), Err(ErrorCode::InvalidArgument));
+    for (number, bytes, expected) in [
+        (2, 5, done),
+        (3, 5, refused),
+        (3, piece, refused),
+        (0, 5, refused),
+        (0, piece, done),
+        (2, piece, done),
+        (3, 1, done),
+    ] {
+        assert_eq!(world.act(take(1, number * piece, cut(number, bytes))), expected, "{bytes} as {number}");
+    }
+}
+
+#[test]
+fn uploads_are_listed_in_pages_and_there_are_only_so_many() {
+    let mut world = World::new();
+    for n in 0..UPLOADS_PER_PRINCIPAL_MAX as u128 {
+        let command = world.command(Action::Upload(Uploading::Begin(begin(n, "a", Arrival::InOrder, None))));
+        world.send(&command).unwrap();
+    }
+    let one_more = begin(1 << 40, "a", Arrival::InOrder, None);
+    assert_eq!(world.begin_upload(one_more.clone()), Err(ErrorCode::TooLarge));
+    let (mut after, mut seen) = (None, 0);
+    loop {
+        let (page, more) = list(&world.rows, (&TOKEN).into(), after, 300).unwrap();
+        seen += page.len();
+        after = page.last().map(|last| last.id);
+        if !more {
+            break;
+        }
+    }
+    assert_eq!(seen, UPLOADS_PER_PRINCIPAL_MAX);
+    world.act(Action::Upload(Uploading::Abort { upload: id(1), begun_by: None })).unwrap();
+    world.begin_upload(one_more).unwrap();
+}
+
+#[test]
+fn a_list_of_uploads_has_no_more_than_fits_an_answer() {
+    let mut world = World::new();
+    let count = LIST_PAGE_BYTES_MAX / UPLOAD_NOTE_BYTES_MAX + 10;
+    for n in 0..count as u128 {
+        let note = "n".repeat(UPLOAD_NOTE_BYTES_MAX);
+        let wanted = BeginUpload { note, ..begin(n, "a", Arrival::InOrder, None) };
+        let command = world.command(Action::Upload(Uploading::Begin(wanted)));
+        world.send(&command).unwrap();
+    }
+    let (first, more) = list(&world.rows, (&TOKEN).into(), None, count).unwrap();
+    let bytes: usize = first.iter().map(|upload| upload.row.note.len()).sum();
+    assert!(more && bytes <= LIST_PAGE_BYTES_MAX, "{bytes}");
+    let after = first.last().map(|last| last.id);
+    let (rest, more) = list(&world.rows, (&TOKEN).into(), after, count - first.len()).unwrap();
+    assert_eq!((first.len() + rest.len(), more), (count, false));
+}
+
+#[test]
+fn the_uploads_of_a_deleted_tenant_go_with_it() {
+    let mut world = World::new();
+    let (other, tenant) = (TokenHash([9; 32]), TenantId::from_random(11));
+    world.op(Op::Bootstrap(Bootstrap {
+        tenant_name: "other".into(),
+        tenant,
+        root: EntryId::from_random(12),
+        principal: PrincipalId::from_random(13),
+        token: other,
+    }));
+    // No administrator's, or it could not be deleted.
+    let row = TokenRow::new(PrincipalId::from_random(13), tenant, Access::Write);
+    world.rows.insert(keys::token(&other), row.encode());
+    let keys_of_it: Vec<_> =
+        world.rows.range(keys::tenant_keys(tenant)).map(|(key, _)| key.clone()).collect();
+    for key in keys_of_it {
+        let row = KeyRow { administrator: false, ..KeyRow::decode(&world.rows[&key]).unwrap() };
+        world.rows.insert(key, row.encode());
+    }
+    for action in [
+        Action::Upload(Uploading::Begin(begin(1, "a", PIECES, Some(9)))),
+        take(1, 0, cut(1, 9)),
+        Action::Upload(Uploading::Begin(begin(2, "b", PIECES, Some(9)))),
+        take(2, 0, cut(2, 9)),
+        complete(2, "b", &cut(2, 9)),
+    ] {
+        let command = ClientCommand { token: other, ..world.command(action) };
+        world.send(&command).unwrap();
+        audit(&world.rows);
+    }
+    let change = Change::DeleteTenant { tenant };
+    world.act(Action::Administer(Administer { change, idempotency: None })).unwrap();
+    for _ in 0..9 {
+        world.op(Op::ClearTenants);
+        audit(&world.rows);
+        world.op(Op::Drain);
+        audit(&world.rows);
+    }
+    assert_eq!(world.counters().references, 0);
+    assert!(world.rows.range(vec![0x80]..vec![0x90]).next().is_none(), "nothing of its uploads is left");
+}

@@ -1,0 +1,17 @@
+//! The limits of this crate. Limits that several crates share are in `hay_common::limits`.
+
+use std::time::Duration;
+
+/// The default reserve is this fraction (1/n) of the disk, if that exceeds `FREE_SPACE_RESERVE_BYTES`. Half of it
+/// is for the live data of a volume under compaction, so a full disk has about 2,000 volumes.
+pub const FREE_SPACE_RESERVE_PART: u64 = 1_400;
+
+/// How long a role that stops waits for calls in flight; streams that never end are cut then.
+pub const ROLE_STOP_GRACE: Duration = Duration::from_secs(5);
+/// Connections at once for health and metrics of a role without HTTP of its own.
+pub const OPERATIONS_CONNECTIONS_MAX: usize = 16;
+
+/// Connections of one gRPC port; further ones wait in the kernel's queue.
+pub const RPC_CONNECTIONS_MAX: usize = 4_096;
+/// A new connection must say something within this time.
+pub const RPC_FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);

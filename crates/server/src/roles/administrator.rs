@@ -1,0 +1,114 @@
+//! The administrator's token in a filer's `DIR/credentials.toml`, and how the filers come to know it.
+//!
+//! Several filers start at once, and each of them may be the one whose directory an operator looks into. So the first token
+//! follows from the cluster's key: all come to the same one without a word. The file is written once the token is good.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_client::FilerClient;
+use hay_common::error::{ErrorCode, Failure};
+use hay_filer::{Filer, TokenHash};
+use hay_proto::rpc::transport::Channels;
+use hay_proto::rpc::{Credentials as Signer, remote_filer};
+
+use super::start::Environment;
+use crate::directory::{Credentials, DataDirectory, DirectoryError};
+use crate::standalone::FIRST_TENANT;
+
+/// What the first token is derived for.
+const PURPOSE: &str = "the first administrator's token";
+/// Between two tries, while no filer leads.
+const AGAIN_AFTER: Duration = Duration::from_millis(250);
+
+/// An administrator's token and its file.
+pub struct Administrator {
+    credentials: Credentials,
+    path: PathBuf,
+    /// The file is there already.
+    written: bool,
+    /// The token is to be known although there are administrators.
+    renew: bool,
+}
+
+impl Administrator {
+    /// The one in the file; else with `renew` a new one, or the one that follows from the cluster's key.
+    ///
+    /// # Errors
+    /// When the file can't be read or written.
+    pub fn of_directory(
+        env: &Environment,
+        directory: &DataDirectory,
+        gateway: &str,
+        renew: bool,
+    ) -> Result<Self, DirectoryError> {
+        let (disk, path) = (env.disk.as_ref(), directory.join("credentials.toml"));
+        let found = Credentials::load(disk, &path)?;
+        let written = found.is_some() || renew;
+        let renew = renew && found.is_none();
+        let credentials = match found {
+            Some(found) => Credentials { server: gateway.to_owned(), ..found },
+            None if renew => Credentials::generate(gateway, env.random.as_ref()),
+            None => Credentials::of_secret(gateway, env.key.derive(PURPOSE)),
+        };
+        if written {
+            // A new one is in its file before anybody knows it: a crash in between leaves one that the next start asks about.
+            credentials.store(disk, &path)?;
+        }
+        Ok(Self { credentials, path, written, renew })
+    }
+
+    /// Has the filers know the token, as soon as one of them leads, and writes the file.
+    pub async fn introduce(self, filer: Arc<Filer>, env: Introduction) {
+        let known = loop {
+            match self.ask(&filer, &env).await {
+                Ok(known) => break known,
+                Err(failure) => {
+                    tracing::debug!(%failure, "the administrator's token is not known to the filers yet");
+                    tokio::time::sleep(AGAIN_AFTER).await;
+                }
+            }
+        };
+        let path = self.path.display();
+        match (known, self.written) {
+            (true, true) => {}
+            (true, false) => match self.credentials.store(env.disk.as_ref(), &self.path) {
+                Ok(()) => tracing::info!(%path, "the administrator's token is written"),
+                Err(error) => tracing::error!(%error, "the administrator's token can't be written"),
+            },
+            (false, true) => tracing::warn!(
+                "the token in {path} is not known to the filers: it was revoked, or the file is another cluster's. For a new one \
+                 move the file away, and start once with --new-token"
+            ),
+            (false, false) => tracing::warn!(
+                "there is no {path}, and the administrators have other tokens than the first one: copy the file of another \
+                 filer, or start once with --new-token"
+            ),
+        }
+    }
+
+    async fn ask(&self, filer: &Filer, env: &Introduction) -> Result<bool, Failure> {
+        let token = self.credentials.token_hash();
+        match filer.bootstrap_once(FIRST_TENANT, TokenHash(token), self.renew).await {
+            Err(failure) if failure.code == ErrorCode::NotLeader => {
+                let Some(address) = filer.leader_address() else { return Err(failure) };
+                let channels = Channels::lazy(&address)
+                    .map_err(|error| Failure::new(ErrorCode::Unavailable, error.to_string()))?;
+                let leader = remote_filer(channels, env.signer.clone());
+                let leader = FilerClient::new(leader, env.clock.clone(), env.random.clone());
+                leader.bootstrap(FIRST_TENANT, token, self.renew).await
+            }
+            known => known,
+        }
+    }
+}
+
+/// What is needed to speak to the leader.
+pub struct Introduction {
+    pub disk: hay_common::disk::SharedDisk,
+    pub clock: hay_common::clock::SharedClock,
+    pub random: hay_common::random::SharedRandom,
+    /// Signs as a filer.
+    pub signer: Signer,
+}

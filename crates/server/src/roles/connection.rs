@@ -1,0 +1,121 @@
+//! Connections of a gRPC port: no more than there is room for, none that says nothing, and all of them can be cut.
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Sleep;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::transport::server::Connected;
+
+use crate::limits::{RPC_CONNECTIONS_MAX, RPC_FIRST_BYTES_TIMEOUT};
+
+/// After a failure to accept, which is about open files mostly.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// One connection, and its place among those that there is room for.
+pub struct Connection {
+    stream: TcpStream,
+    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Until its first bytes.
+    silent: Option<Pin<Box<Sleep>>>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Connection {
+    /// Those that come to `listener`; further ones than [`RPC_CONNECTIONS_MAX`] wait in the kernel's queue. `cut` ends them.
+    pub fn accepted(
+        listener: TcpListener,
+        cut: CancellationToken,
+    ) -> impl Stream<Item = io::Result<Self>> + Send + 'static {
+        let places = Arc::new(Semaphore::new(RPC_CONNECTIONS_MAX));
+        futures::stream::unfold((listener, places, cut), |(listener, places, cut)| async move {
+            // Closed never: it lives as long as this stream.
+            let place = places.clone().acquire_owned().await.ok()?;
+            let stream = loop {
+                match listener.accept().await {
+                    Ok((stream, _)) => break stream,
+                    Err(error) => {
+                        tracing::warn!(%error, "a connection could not be accepted");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                }
+            };
+            let nodelay = stream.set_nodelay(true);
+            let connection = Self {
+                stream,
+                cut: Box::pin(cut.clone().cancelled_owned()),
+                silent: Some(Box::pin(tokio::time::sleep(RPC_FIRST_BYTES_TIMEOUT))),
+                _place: place,
+            };
+            Some((nodelay.map(|()| connection), (listener, places, cut)))
+        })
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Option<SocketAddr>;
+
+    fn connect_info(&self) -> Self::ConnectInfo {
+        self.stream.peer_addr().ok()
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.cut.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the server is stopping",
+            )));
+        }
+        let before = into.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, into);
+        if into.filled().len() > before {
+            self.silent = None;
+        } else if let (Poll::Pending, Some(silent)) = (&read, self.silent.as_mut())
+            && silent.as_mut().poll(cx).is_ready()
+        {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the connection says nothing")));
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,210 @@
+//! `hay filer`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use hay_client::group::{Members, masters};
+use hay_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
+use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
+use hay_common::units::parse_duration;
+use hay_consensus::{GrpcTransport, RaftEndpoint};
+use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PathIndexMode};
+use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
+
+use super::administrator::{Administrator, Introduction};
+use super::beginning;
+use super::database::PostgresFlags;
+use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
+use super::listen::Port;
+use super::operations;
+use super::start::{Environment, run as run_role, until_stopped};
+use crate::directory::{DataDirectory, reserve};
+use crate::standalone::{EngineFlag, parse_stage_max};
+
+/// Flags of `hay filer`.
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = "\
+Example:
+  hay filer --dir ./filer --cluster-key ./cluster.key \\
+      --masters 127.0.0.1:7001 --gateway http://127.0.0.1:8080
+
+Three filers, of which one may fail, on three machines:
+  hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
+      --insecure-no-tls --listen 10.0.0.21:7003 \\
+      --gateway http://10.0.0.31:8080 \\
+      --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
+      --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003
+
+A group is formed once, when all of the list are there and none has been part of one.
+
+Any number of filers on one PostgreSQL, which belong to no group and keep nothing themselves:
+  hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
+      --insecure-no-tls --listen 10.0.0.21:7003 --masters 10.0.0.1:7001 \\
+      --path-index-mode postgres \\
+      --postgres-url-file /etc/haystore/postgres.url
+
+The first start makes the tenant `default` and writes DIR/credentials.toml with its administrator's token: the same one on every filer.")]
+pub struct FilerArgs {
+    /// The address of its gRPC port; port 0 takes a free one
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7003", env = "HAY_LISTEN")]
+    pub listen: SocketAddr,
+    /// The masters, all of them: they know where the contents of removed files are
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
+    pub masters: Vec<String>,
+    /// Keep contents that no file has any more for so long before their room is given back
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration, env = "HAY_GC_GRACE")]
+    pub gc_grace: Duration,
+    /// Look this often for contents that several tenants have stored, and keep one copy of each
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration, env = "HAY_MERGE_EVERY")]
+    pub merge_every: Duration,
+    /// Let tenants count on each other's contents at once, in place of storing their own until those are merged. WARNING: by how long a PUT
+    /// takes a tenant can tell then whether another has the same file. Only where tenants trust each other
+    #[arg(long, env = "HAY_DEDUP_ACROSS_TENANTS")]
+    pub dedup_across_tenants: bool,
+    /// Keep the list of what changed for so long, for those who follow it (`hay watch`). The same for all filers
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration, env = "HAY_CHANGES_KEPT")]
+    pub changes_kept: Duration,
+    /// Keep the audit log for so long (`hay audit`). The same for all filers
+    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_duration, env = "HAY_AUDIT_KEPT")]
+    pub audit_kept: Duration,
+    /// Keep for so long what tenants used on each day (`hay usage report`). The same for all filers
+    #[arg(long, value_name = "TIME", default_value = "400d", value_parser = parse_duration, env = "HAY_USAGE_KEPT")]
+    pub usage_kept: Duration,
+    /// Keep contents up to this size with the metadata until they are packed into volumes: one call and one sync for a small file. 0:
+    /// none. Only where as many filers may be lost as copies of a volume, and not on PostgreSQL
+    #[arg(long, value_name = "SIZE", default_value = "8KiB", value_parser = parse_stage_max, env = "HAY_STAGE_MAX")]
+    pub stage_max: u32,
+    /// All filers of the cluster, this one too, by the addresses that they advertise; the same list for each of them.
+    /// Left out, this is the only one
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
+    pub peers: Vec<String>,
+    /// The HTTP address of a gateway, for the credentials file
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", env = "HAY_GATEWAY")]
+    pub gateway: String,
+    /// What keeps the path index; `hay filer convert` brings it from one to another
+    #[arg(long, value_enum, default_value = "rocksdb", env = "HAY_PATH_INDEX_MODE")]
+    pub path_index_mode: EngineFlag,
+    /// Whether each tenant has files of its own in the path index
+    #[arg(long, value_enum, default_value = "shared", env = "HAY_PATH_INDEX_LAYOUT")]
+    pub path_index_layout: crate::standalone::LayoutFlag,
+    /// Memory for the path index's block cache, in MiB
+    #[arg(long, value_name = "MIB", default_value_t = 64, env = "HAY_CACHE_SIZE_MB")]
+    pub cache_size_mb: usize,
+    /// Where the metadata's database is.
+    #[command(flatten)]
+    pub postgres: PostgresFlags,
+    /// Entries of the log between two snapshots of the metadata. A filer that lacks more than are kept is sent a snapshot
+    #[arg(long, value_name = "N", default_value_t = SNAPSHOT_EVERY_ENTRIES, value_parser = clap::value_parser!(u64).range(100..), env = "HAY_SNAPSHOT_EVERY")]
+    pub snapshot_every: u64,
+    /// Write a new administrator's token where DIR/credentials.toml was lost. Older tokens stay good
+    #[arg(long)]
+    pub new_token: bool,
+    /// Begin with no files although the volumes hold some. Without it a filer that has no `--peers` and has lost its directory does not start
+    #[arg(long)]
+    pub begin_empty: bool,
+    /// Flags of the roles that are called.
+    #[command(flatten)]
+    pub service: ServiceFlags,
+    /// Flags of the roles that store.
+    #[command(flatten)]
+    pub storage: StorageFlags,
+    /// Flags of every role.
+    #[command(flatten)]
+    pub process: ProcessFlags,
+}
+
+/// Runs a filer until it is told to stop.
+///
+/// # Errors
+/// Names what could not be started.
+pub fn run(args: FilerArgs) -> anyhow::Result<()> {
+    let flags = args.process.clone();
+    run_role(&flags, |env| serve(args, env))
+}
+
+async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
+    let masters_at = Members::at(&args.masters).context("--masters")?;
+    let port = Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?;
+    let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    let administrator = Administrator::of_directory(&env, &directory, &args.gateway, args.new_token)?;
+    let engine = args.path_index_mode.in_files();
+    let signer = env.credentials(Role::Filer, env.new_node());
+    let masters = masters(masters_at, &signer, env.clock.clone(), env.random.clone());
+    let has_log = env.disk.file_len(&directory.join("filer/raft")).context("--dir")?.is_some();
+    let is_only = args.peers.iter().all(|peer| *peer == port.address);
+    if engine.is_some() && is_only && !has_log && !args.begin_empty {
+        let asked = MasterClient::start(masters.clone(), env.clock.clone(), env.random.clone());
+        // Before anything is made: a backup is restored only where no filer's directory is.
+        beginning::check(&asked).await?;
+    }
+    let dir = directory.role(env.disk.as_ref(), "filer")?;
+    let config = FilerConfig {
+        address: port.address.clone(),
+        durability: args.service.durability.into(),
+        path_index_mode: match engine {
+            None => PathIndexMode::default(),
+            Some(engine) => engine.laid_out(args.path_index_layout)?,
+        },
+        cache_size_mb: args.cache_size_mb,
+        free_space_reserve_bytes: reserve(env.disk.as_ref(), &dir, args.storage.free_space_reserve)?,
+        snapshot_every_entries: args.snapshot_every,
+        changes_kept: args.changes_kept,
+        audit_kept: args.audit_kept,
+        usage_kept: args.usage_kept,
+        dedup_across_tenants: args.dedup_across_tenants,
+        ..FilerConfig::new(dir, env.key.cluster())
+    };
+    let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
+    anyhow::ensure!(
+        args.peers.is_empty() || args.peers.contains(&port.address),
+        "--peers must name this filer too, as {}: the address that it advertises",
+        port.address
+    );
+    let filer = if engine.is_none() {
+        anyhow::ensure!(args.peers.is_empty(), "filers on PostgreSQL form no group: leave --peers out");
+        Filer::on_postgres(config, deps, args.postgres.address(args.process.insecure_no_tls)?)
+    } else {
+        let network = FilerNetwork { peers: args.peers, transport: GrpcTransport::shared(signer.clone()) };
+        Filer::join(config, deps, network)
+    };
+    let filer = filer.await.context("the filer did not start")?;
+    let endpoint = RaftEndpoint::new();
+    if let Some(group) = filer.group() {
+        endpoint.add(Role::Filer, group.clone());
+    }
+    directory.complete(env.disk.as_ref())?;
+    let peers = Peers::new(Some(signer.clone()));
+    filer.merge(Arc::new(ReplicaReader::new(masters.clone(), peers.clone())), args.merge_every);
+    let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));
+    filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
+    let packs_to = MasterClient::start(masters, env.clock.clone(), env.random.clone());
+    let needles = Writer::new(packs_to, VolumeClient::new(peers), env.random.clone());
+    filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
+    let ready = filer.clone();
+    operations::serve(&args.process, "filer", env.metrics, Arc::new(move || ready.ready())).await?;
+    let address = port.address.clone();
+    let services = transport::server()
+        .add_service(serve_filer(filer.clone(), env.guard.clone()))
+        .add_service(serve_raft(endpoint, env.guard));
+    let serving = port.serve(services);
+    tracing::info!(address, "the filer serves");
+    let introduction = Introduction { disk: env.disk, clock: env.clock, random: env.random, signer };
+    let introducing = tokio::spawn(administrator.introduce(filer.clone(), introduction));
+    let port_gone = serving.gone();
+    let gone = async {
+        tokio::select! {
+            what = port_gone => what,
+            () = filer.gone() => "the filer's log has stopped",
+        }
+    };
+    until_stopped(env.stop, gone, async {
+        introducing.abort();
+        serving.stop().await;
+        if let Err(error) = filer.shutdown().await {
+            tracing::error!(%error, "the filer did not end in order; the next start recovers");
+        }
+    })
+    .await
+}

@@ -1,0 +1,80 @@
+//! The volumes of a whole server while it does not run: for whoever looks for something in them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::FromArgMatches;
+use hay_client::{Peers, ReplicaReader};
+use hay_common::clock::SystemClock;
+use hay_common::disk::{RealDisk, SharedDisk};
+use hay_common::ids::NodeId;
+use hay_common::random::SharedRandom;
+use hay_master::MasterCore;
+use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::{Guard, Peer, Role, direct_master, direct_volume};
+use hay_volume_server::VolumeServer;
+use metrics_exporter_prometheus::PrometheusBuilder;
+
+use super::Args;
+use super::roles::{Environment, IN_PROCESS, start_master, start_volumes};
+use crate::directory::DataDirectory;
+
+/// Master and volume server of a directory, in this process and without a port.
+pub struct Stored {
+    /// Reads what is there.
+    pub reader: ReplicaReader,
+    volumes: Arc<VolumeServer>,
+    master: Arc<MasterCore>,
+    /// Held until both have ended.
+    _directory: DataDirectory,
+}
+
+impl Stored {
+    /// Opens the directory of a `hay server` that does not run.
+    ///
+    /// # Errors
+    /// One that is another's, in use or not whole.
+    pub async fn open(dir: &Path, random: SharedRandom) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            dir.join("master").is_dir() && dir.join("volume").is_dir(),
+            "{} is not the directory of a whole server (`hay server --dir`); in a cluster name the masters with --masters",
+            dir.display()
+        );
+        let disk: SharedDisk = RealDisk::shared();
+        let directory = DataDirectory::open(disk.as_ref(), dir)?;
+        let key = ClusterKey::load(disk.as_ref(), &directory.join("cluster.key"))?;
+        let key = Arc::new(key.with_context(|| format!("{} lacks its cluster.key", dir.display()))?);
+        let metrics = PrometheusBuilder::new().build_recorder().handle();
+        let env = Environment { disk, clock: SystemClock::shared(), random, key, metrics };
+        let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
+        let args = usual()?;
+        let master = start_master(&args, &directory, &env).await?;
+        let volumes = match start_volumes(&args, &directory, &env, &guard, &master).await {
+            Ok(volumes) => volumes,
+            Err(error) => {
+                master.shutdown().await;
+                return Err(error);
+            }
+        };
+        let peer = Peer { role: Role::Filer, node: NodeId::from_random(env.random.u128()) };
+        let peers = Peers::new(None);
+        peers.register(IN_PROCESS, direct_volume(volumes.clone(), guard.clone(), peer));
+        let reader = ReplicaReader::new(direct_master(master.clone(), guard, peer), peers);
+        Ok(Self { reader, volumes, master, _directory: directory })
+    }
+
+    /// Ends both in order.
+    pub async fn close(self) {
+        self.volumes.shutdown().await;
+        self.master.shutdown().await;
+    }
+}
+
+/// What a server does that is told nothing, but that it reads no volumes through by itself.
+fn usual() -> anyhow::Result<Args> {
+    let command = <Args as clap::Args>::augment_args(clap::Command::new("server"));
+    let args = Args::from_arg_matches(&command.try_get_matches_from(["server"])?)?;
+    Ok(Args { scrub_every: Duration::ZERO, ..args })
+}
