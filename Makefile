@@ -1,51 +1,70 @@
-# Two commands: `make run` and `make test`. The rest is for those who build Haystore.
+# `make help` lists the targets. CONTRIBUTING.md explains the build profiles and the test levels.
 
 HTTP ?= 127.0.0.1:8080
 DIR ?= ./data
+CLUSTER_DIR ?= ./cluster
 ONCE ?=
+PREFIX ?= /usr/local
+DESTDIR ?=
 CARGO = cargo --locked
-# Most tests of the whole wait for processes: more of them than cores keep the machine at work.
+# Most end-to-end tests wait for processes, so more tests than cores run at once.
 TEST_THREADS ?= $(shell n=$$(nproc 2>/dev/null || echo 2); [ $$n -gt 6 ] && echo $$n || echo 6)
 
-CLUSTER_DIR ?= ./cluster
+.NOTPARALLEL:
+.PHONY: help run cluster build install package check test soak setup setup-tests lint lint-scripts fmt deny
 
-.PHONY: help run cluster test soak build setup setup-tests lint fmt deny
+help: ## List the targets
+	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
 
-help: ## This list
-	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile
-
-run: build ## Build, start a server on ./data, store and read back a real folder, keep serving
+run: build ## Start a server on ./data, store and read back a folder, and keep serving
 	@HTTP='$(HTTP)' DIR='$(DIR)' ONCE='$(ONCE)' sh scripts/run.sh
 
-cluster: build ## Build, start a cluster of processes on loopback, store and read back a real folder, keep serving
+cluster: build ## Start a cluster on loopback, store and read back a folder, and keep serving
 	@DIR='$(CLUSTER_DIR)' ONCE='$(ONCE)' sh scripts/cluster.sh
 
-test: setup-tests lint ## Everything that CI checks
-# All at once, `hay` among it, so that both cores have work while the largest crate is compiled.
-	$(CARGO) build --release --workspace --lib --bins --tests
-	RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --release --workspace
+build: setup ## Build target/release/hay
+	@sh scripts/dependency-cache.sh restore release
+	$(CARGO) build --release -p hay-cli
+	@sh scripts/dependency-cache.sh save release
 
-soak: setup-tests build ## The same tests with their whole number of rounds, and the timing statistics
-	HAY_SOAK=1 $(CARGO) test --release -p hay-tests -- --nocapture
-	HAY_SOAK=1 $(CARGO) test --release -p hay-simulation -- --nocapture
+# A finished build is not repeated as root: under sudo, root has neither the toolchain nor the caches.
+install: $(if $(SUDO_USER),,build) ## Install hay, man pages, completions and systemd units under PREFIX
+	@sh scripts/install.sh '$(PREFIX)' '$(DESTDIR)'
+
+package: build ## Write a tarball, a .deb and the debug symbols to target/package
+	@sh scripts/package.sh
+
+check: setup-tests ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
+	@sh scripts/check.sh '$(P)' '$(T)'
+
+test: lint ## Lint and test everything, as CI does
+	$(CARGO) build --profile ci --workspace --lib --bins --tests
+	@sh scripts/dependency-cache.sh save ci
+	@RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --profile ci --workspace --no-fail-fast \
+	    || { echo "To repeat one test with the same build: cargo test --profile ci -p CRATE TEST_NAME" >&2; exit 1; }
+
+soak: setup-tests build ## Run the tests at full size, and print their timing statistics
+	HAY_SOAK=1 $(CARGO) test --release -p hay-e2e -- --nocapture
+	HAY_SOAK=1 $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server -- --nocapture
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 
-build: setup ## target/release/hay
-	@[ -d target/release/deps ] || echo "First build: about 10 minutes on 2 cores."
-	$(CARGO) build --release -p hay-cli
-
-setup: ## System packages and RocksDB's static library
+setup: ## Install system packages and build RocksDB's static library
 	@sh scripts/setup.sh
 
 setup-tests:
 	@sh scripts/setup.sh tests
 
-lint: setup ## rustfmt and clippy, where the toolchain has them
-	@if cargo fmt --version >/dev/null 2>&1; then cargo fmt --all --check; else echo "rustfmt is not there: not checked"; fi
-	@if cargo clippy --version >/dev/null 2>&1; then $(CARGO) clippy --release --workspace --all-targets -- -D warnings; else echo "clippy is not there: not checked"; fi
+lint: lint-scripts ## Run rustfmt, clippy, shellcheck and ruff
+	@sh scripts/dependency-cache.sh restore ci
+	cargo fmt --all --check
+	$(CARGO) clippy --profile ci --workspace --all-targets -- -D warnings
 
-fmt: ## Format the code
+lint-scripts: setup-tests
+	shellcheck .ci/run scripts/*.sh deploy/debian/post* deploy/debian/prerm
+	.cache/python/bin/ruff check --no-cache --quiet tests
+
+fmt: ## Format the Rust code
 	cargo fmt --all
 
-deny: ## Licences and advisories, by hand: needs cargo-deny
+deny: ## Check licences and advisories (needs cargo-deny)
 	cargo deny check

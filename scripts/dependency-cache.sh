@@ -1,0 +1,61 @@
+#!/bin/sh
+# Shares compiled third-party crates between checkouts: dependency-cache.sh restore|save debug|ci|release
+#
+# `restore` fills a missing target/PROFILE from an archive outside the tree, and `save` updates that archive.
+# Cargo checks the fingerprint of every restored file, so an outdated archive costs only time.
+# The workspace's own crates are never cached. Cargo judges them by modification time, which would let one
+# checkout run another's code. For the same reason, checkouts do not share one target directory.
+set -eu
+cd "$(dirname "$0")/.."
+action=$1
+profile=$2
+
+# Outdated crates accumulate. A larger target directory is not saved, and its archive is dropped.
+archive_mib_max=6144
+cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
+archive=$cache/dependencies-$profile-$(rustc -vV | sha256sum | cut -c1-12).tar
+dir=${CARGO_TARGET_DIR:-target}/$profile
+
+# Identifies the set of third-party crates that are compiled in the target directory.
+contents() {
+    find "$dir/.fingerprint" -mindepth 1 -maxdepth 1 ! -name 'hay-*' -printf '%f\n' | sort | sha256sum
+}
+
+restore() {
+    if [ -e "$dir" ] || [ ! -f "$archive" ]; then
+        return
+    fi
+    echo "Restoring compiled dependencies from $archive"
+    mkdir -p "$dir.$$"
+    if tar -xf "$archive" -C "$dir.$$"; then
+        mv -T "$dir.$$" "$dir"
+        contents >"$dir/.cached"
+    else
+        echo "$archive cannot be unpacked; compiling the dependencies instead" >&2
+    fi
+}
+
+save() {
+    if [ -f "$archive" ] && [ "$(contents)" = "$(cat "$dir/.cached" 2>/dev/null)" ]; then
+        return
+    fi
+    mkdir -p "$cache"
+    # The POSIX format keeps fractions of seconds in modification times, which cargo compares.
+    set -- --exclude='hay[-_]*' --exclude='libhay_*' .fingerprint build deps
+    if [ "$(cd "$dir" && du -cm "$@" | tail -n 1 | cut -f1)" -gt "$archive_mib_max" ]; then
+        rm -f "$archive"
+    elif tar -cf "$archive.$$" --format=posix -C "$dir" "$@"; then
+        mv "$archive.$$" "$archive"
+        contents >"$dir/.cached"
+    else
+        echo "$archive was not updated; the build is not affected" >&2
+    fi
+}
+
+trap 'rm -rf "$dir.$$" "$archive.$$"' EXIT
+trap 'exit 130' INT TERM
+case $action in
+    restore) restore ;;
+    save) save ;;
+    *) echo "usage: $0 restore|save PROFILE" >&2; exit 2 ;;
+esac
