@@ -1,48 +1,48 @@
-# Rules for Prometheus: what to be woken for, and where it is told what to do then. docs/operations/kubernetes.md has a scrape configuration that goes with them;
-# elsewhere name the targets of --operations `haystore`.
+# Prometheus alerting rules. The `read` annotation of each alert names its runbook.
+# Scrape the --operations ports as job `haystore`; docs/operations/kubernetes.md has an example.
 groups:
   - name: haystore
     rules:
       - alert: HaystorePartDoesNotAnswer
         expr: up{job="haystore"} == 0
         for: 5m
-        annotations: {summary: "{{ $labels.instance }} does not answer", read: "docs/operations/cluster.md#when-something-is-wrong"}
+        annotations: {summary: "{{ $labels.instance }} is down or unreachable", read: "docs/operations/troubleshooting.md#find-the-cause"}
       - alert: HaystoreNoFilerLeads
         expr: (max(hay_filer_contents_owned) or vector(0)) == 0
         for: 3m
-        annotations: {summary: "no filer leads: nothing can be read or written (or nothing is stored yet)", read: "docs/operations/cluster.md#filers-that-come-and-go"}
+        annotations: {summary: "The filers have no leader, so reads and writes fail (also fires while the cluster is empty)", read: "docs/operations/masters-and-filers.md#no-quorum"}
       - alert: HaystoreVolumesLackCopies
         expr: hay_master_volumes_lacking > 0
         for: 15m
-        annotations: {summary: "{{ $value }} volumes lack copies", read: "docs/operations/cluster.md#a-volume-server-that-is-lost"}
+        annotations: {summary: "{{ $value }} volumes are under-replicated", read: "docs/operations/volume-servers.md#replace-a-lost-server"}
       - alert: HaystoreCopiesDiffer
         expr: hay_master_volumes_differing > 0
         for: 15m
-        annotations: {summary: "copies of {{ $value }} volumes hold different needles", read: "docs/operations/cluster.md#disks-that-forget"}
+        annotations: {summary: "{{ $value }} volumes have divergent replicas", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
       - alert: HaystoreFilerIsFull
         expr: hay_filer_storage_full > 0
         for: 1m
-        annotations: {summary: "the filer {{ $labels.instance }} takes no writes: its disk is full up to its reserve", read: "docs/operations/cluster.md#a-filer-that-is-full"}
+        annotations: {summary: "Filer {{ $labels.instance }} refuses writes: its free disk space is below the reserve", read: "docs/operations/space.md#a-filer-is-full"}
       - alert: HaystoreRequestsFail
         expr: sum(rate(hay_http_requests_total{status="5xx"}[2m])) > 0
         for: 5m
-        annotations: {summary: "requests fail: full disks, or parts that do not answer", read: "docs/operations/cluster.md#when-something-is-wrong"}
+        annotations: {summary: "Requests are failing with 5xx errors; check for full disks and unreachable processes", read: "docs/operations/troubleshooting.md#find-the-cause"}
       - alert: HaystoreDiskFails
         expr: increase(hay_volume_failed_total[15m]) > 0
-        annotations: {summary: "a write or a sync has failed on {{ $labels.instance }}", read: "docs/operations/cluster.md#a-disk-that-fails"}
+        annotations: {summary: "A disk write or sync failed on {{ $labels.instance }}", read: "docs/operations/volume-servers.md#replace-a-failing-disk"}
       - alert: HaystoreDamageStays
         expr: hay_volume_damaged_needles > 0
         for: 6h
-        annotations: {summary: "{{ $value }} needles are damaged on {{ $labels.instance }}, and no other copy mends them", read: "docs/operations/cluster.md#disks-that-forget"}
+        annotations: {summary: "{{ $value }} corrupt needles on {{ $labels.instance }} have not been repaired from another replica", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
       - alert: HaystoreRoomDoesNotComeBack
         expr: hay_filer_garbage_hindered > 0
         for: 6h
-        annotations: {summary: "deleted contents can't be removed", read: "docs/operations/cluster.md#room-that-deleted-contents-took"}
+        annotations: {summary: "Garbage collection is blocked, so the space of deleted files is not reclaimed", read: "docs/operations/space.md#space-is-not-reclaimed"}
       - alert: HaystoreSmallFilesWait
         expr: hay_filer_staged_bytes > 32 * 1024 * 1024
         for: 30m
-        annotations: {summary: "small contents can't be packed into volumes", read: "docs/operations/cluster.md#small-files"}
+        annotations: {summary: "Staged small files are not being packed into volumes", read: "docs/operations/configuration.md#small-file-staging"}
       - alert: HaystoreStrangersCall
         expr: increase(hay_rpc_strangers_total[15m]) > 0
         for: 15m
-        annotations: {summary: "somebody calls {{ $labels.instance }} with another key, or another clock", read: "docs/operations/cluster.md#the-key"}
+        annotations: {summary: "Calls to {{ $labels.instance }} fail authentication: wrong cluster key or clock skew", read: "docs/operations/troubleshooting.md#authentication-failures-between-processes"}
