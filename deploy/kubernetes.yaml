@@ -1,9 +1,10 @@
-# A whole Haystore for a Kubernetes of five nodes or more. docs/operations/kubernetes.md says what has to be there first (an image, the
-# key), how to look at it, and what to do when a node is lost.
+# A Haystore cluster for five or more Kubernetes nodes. See docs/operations/kubernetes.md for the
+# prerequisites (an image and the cluster key), monitoring and recovery.
 #
 #   kubectl apply -f deploy/kubernetes.yaml
 #
-# 3 masters, 3 filers, 5 volume servers with 2 copies of everything, 2 gateways: no two of a kind on one node.
+# 3 masters, 3 filers, 5 volume servers with 2 replicas per volume, and 2 gateways. Pods of one role never
+# share a node.
 apiVersion: v1
 kind: Namespace
 metadata: {name: haystore}
@@ -12,11 +13,12 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {name: haystore, namespace: haystore}
 data:
-  # Who belongs to the groups. Both lists stay as they are: a pod that is lost comes back under its name.
+  # The members of the two Raft groups. The lists never change, because a replaced pod keeps its name.
   MASTERS: "master-0.master:7001,master-1.master:7001,master-2.master:7001"
   FILERS: "filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003"
 ---
-# Names for the pods. They have to be found before they are ready: masters, and filers, look for each other to begin.
+# DNS names for the pods. They must resolve before the pods are ready, so that masters and filers can find
+# their peers and form their groups.
 apiVersion: v1
 kind: Service
 metadata: {name: master, namespace: haystore}
@@ -32,13 +34,14 @@ kind: Service
 metadata: {name: filer, namespace: haystore}
 spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {app: haystore, role: filer}, ports: [{port: 7003}]}
 ---
-# What clients call. It speaks HTTP without TLS: for others than pods put an Ingress with TLS in front of it.
+# The client endpoint, plain HTTP. Put an Ingress with TLS in front of it for external clients.
 apiVersion: v1
 kind: Service
 metadata: {name: gateway, namespace: haystore}
 spec: {selector: {app: haystore, role: gateway}, ports: [{port: 8080}]}
 ---
-# Between the parts there is no TLS yet: only they may call each other. Metrics (7100) and gateways (8080) are open to the cluster.
+# Internal traffic has no TLS yet, so only Haystore pods may reach the internal ports. Metrics (7100) and the
+# HTTP API (8080) are open to all sources.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: haystore, namespace: haystore}
@@ -48,7 +51,7 @@ spec:
     - from: [{podSelector: {matchLabels: {app: haystore}}}]
     - ports: [{port: 7100}, {port: 8080}]
 ---
-# While nodes are drained one of each may be away.
+# A node drain may evict only one pod of each role at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: master, namespace: haystore}
@@ -75,7 +78,7 @@ metadata: {name: master, namespace: haystore}
 spec:
   serviceName: master
   replicas: 3
-  # All at once: the group is formed when every one of them is there.
+  # Start all pods together: the group forms only when every member is running.
   podManagementPolicy: Parallel
   selector: {matchLabels: {app: haystore, role: master}}
   template:
@@ -87,7 +90,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: master}}}
       initContainers:
-        # The files of a Secret can be read by their group, and such a key is refused.
+        # Files mounted from a Secret are group-readable, and hay refuses such a key. Copy it with mode 0600.
         - name: key
           image: haystore:latest
           command: ["install", "-m", "600", "/secret/cluster.key", "/key/cluster.key"]
@@ -99,7 +102,7 @@ spec:
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           envFrom: [{configMapRef: {name: haystore}}]
-          # It answers when it has read what it needs of its disk: after a crash that may take long.
+          # Recovery after a crash can take a long time, and /healthz answers only afterwards.
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, failureThreshold: 1440}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
@@ -133,17 +136,19 @@ spec:
       containers:
         - name: volume-server
           image: haystore:latest
-          # --free-space-reserve is a 40th of `storage:` below (50GiB do for every disk): change both. With less free space it takes nothing.
+          # Keep --free-space-reserve at 1/40 of `storage:` below; 50GiB is enough for any disk.
+          # The server refuses writes when less than the reserve is free.
           command: ["hay", "volume-server", "--dir=/data", "--cluster-key=/key/cluster.key", "--listen=0.0.0.0:7002", "--advertise=$(POD).volume-server:7002", "--masters=$(MASTERS)", "--rack=$(NODE)", "--free-space-reserve=26GiB", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            # Copies go to different racks. Where nodes have zones, give a StatefulSet to each, with --zone.
+            # The node name is the rack, so replicas go to different nodes. To spread them across zones,
+            # run one StatefulSet per zone with --zone.
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           envFrom: [{configMapRef: {name: haystore}}]
-          # It answers when it has read what it needs of its disk: after a crash that may take long.
+          # Recovery after a crash can take a long time, and /healthz answers only afterwards.
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, failureThreshold: 1440}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          # Not /readyz: a full one is not ready for more, and must not keep others from being drained or renewed.
+          # Not /readyz: it fails on a full server, which would block drains and rollouts.
           readinessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /data}, {name: key, mountPath: /key}]
       volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}]
@@ -177,10 +182,10 @@ spec:
           command: ["hay", "filer", "--dir=/data", "--cluster-key=/key/cluster.key", "--listen=0.0.0.0:7003", "--advertise=$(POD).filer:7003", "--masters=$(MASTERS)", "--peers=$(FILERS)", "--gateway=http://gateway:8080", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            # For `kubectl exec`: so `hay` finds the administrator's token there.
+            # Lets `hay` find the administrator's token under `kubectl exec`.
             - {name: HAY_CREDENTIALS, value: /data/credentials.toml}
           envFrom: [{configMapRef: {name: haystore}}]
-          # It answers when it has read what it needs of its disk: after a crash that may take long.
+          # Recovery after a crash can take a long time, and /healthz answers only afterwards.
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, failureThreshold: 1440}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
@@ -199,7 +204,7 @@ spec:
     metadata: {labels: {app: haystore, role: gateway}}
     spec:
       securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      # It finishes what is in flight, for up to 30 s after the 5 in which nothing new is sent to it any more.
+      # Covers the 5 s preStop delay plus up to 30 s for requests in flight.
       terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
@@ -217,7 +222,7 @@ spec:
           envFrom: [{configMapRef: {name: haystore}}]
           lifecycle: {preStop: {exec: {command: ["sleep", "5"]}}}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          # Not /readyz, which is 503 at all gateways while a filer or master starts again: they wait for it.
+          # Not /readyz: it returns 503 on all gateways while a filer or master restarts.
           readinessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
           volumeMounts: [{name: aside, mountPath: /aside}, {name: key, mountPath: /key}]
       volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}, {name: aside, emptyDir: {}}]
