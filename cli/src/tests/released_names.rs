@@ -94,7 +94,7 @@ fn released_names_of_the_command_line_exist() {
 
 #[test]
 fn released_names_of_the_http_api_exist() {
-    let document: Value = serde_json::from_str(&hay_gateway::openapi()).unwrap();
+    let document: Value = serde_json::from_str(hay_gateway::openapi()).unwrap();
     let mut names = BTreeSet::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {

@@ -18,7 +18,7 @@ fn files() -> Vec<PathBuf> {
     while let Some(dir) = open.pop() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
-            let relative = path.strip_prefix(&root).unwrap().to_owned();
+            let relative = path.strip_prefix(root).unwrap().to_owned();
             if LEFT_OUT.iter().any(|name| relative == Path::new(name)) {
                 continue;
             }
