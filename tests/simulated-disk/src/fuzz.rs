@@ -7,12 +7,18 @@ use std::ops::Range;
 
 use crate::Choices;
 
-/// Runs `run` with the choices of one seed after the other: of `usual` many, or of `HAY_SEEDS`, from `HAY_FIRST_SEED` on; or of
-/// `HAY_SEED` alone. Where it panics the seed is printed.
+/// The number of seeds to run: `usual`, or a tenth of it if `HAY_QUICK` is set, as it is under `make check`.
+pub fn seed_count(usual: u64) -> u64 {
+    if std::env::var_os("HAY_QUICK").is_some() { usual.div_ceil(10) } else { usual }
+}
+
+/// Calls `run` once for each seed, and prints the seed if `run` panics.
+///
+/// `HAY_SEEDS` overrides the number of seeds and `HAY_FIRST_SEED` the first one. `HAY_SEED` runs a single seed.
 pub fn each_seed(usual: u64, mut run: impl FnMut(&mut Choices)) {
     let one = told("HAY_SEED");
     let first = one.or_else(|| told("HAY_FIRST_SEED")).unwrap_or(0);
-    let count = if one.is_some() { 1 } else { told("HAY_SEEDS").unwrap_or(usual) };
+    let count = if one.is_some() { 1 } else { told("HAY_SEEDS").unwrap_or(seed_count(usual)) };
     for seed in first..first.saturating_add(count) {
         let _is_printed = Seed(seed);
         run(&mut Choices::seeded(seed));

@@ -56,7 +56,7 @@ use parking_lot::Mutex;
 pub use choices::{Choices, explore};
 pub use faults::{Failure, Misreads, Odds};
 pub use file::BLOCK_BYTES;
-pub use fuzz::{damage, each_seed};
+pub use fuzz::{damage, each_seed, seed_count};
 pub use image::Image;
 pub use running::Call;
 

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
+use hay_simulated_disk::seed_count;
+
 use crate::cluster::faults::Counts;
 use crate::cluster::run::run;
 use crate::cluster::sabotage::Sabotage;
@@ -175,7 +177,7 @@ fn judged(seed: u64) -> Result<Said, String> {
 fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
     let first = number("HAY_FIRST_SEED").unwrap_or(1);
     let is_soak = std::env::var_os("HAY_SOAK").is_some();
-    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SEEDS_OF_A_SOAK } else { SEEDS });
+    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SEEDS_OF_A_SOAK } else { seed_count(SEEDS) });
     let (failed, total) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
     each(first..first + count, |seed| match judged(seed) {
         Ok(said) => {

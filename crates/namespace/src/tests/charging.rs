@@ -238,7 +238,10 @@ fn what_is_in_a_space_takes_no_place_from_what_came_by_a_share() {
 
 #[test]
 fn random_tenants_are_charged_as_a_slow_model_says() {
-    let seeds = std::env::var("HAY_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(60);
+    let seeds = std::env::var("HAY_SEEDS")
+        .ok()
+        .and_then(|seeds| seeds.parse().ok())
+        .unwrap_or(hay_simulated_disk::seed_count(60));
     for seed in 0..seeds {
         lives(seed);
     }

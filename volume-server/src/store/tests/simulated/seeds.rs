@@ -65,7 +65,7 @@ fn one_step(machine: &mut Machine, choices: &mut Choices) -> Verdict {
 fn whatever_the_disk_does_nothing_acknowledged_is_lost_and_nothing_wrong_is_served() {
     let first = told("HAY_FIRST_SEED").unwrap_or(0);
     let mut before = None;
-    for seed in first..first + told("HAY_SEEDS").unwrap_or(1000) {
+    for seed in first..first + told("HAY_SEEDS").unwrap_or(hay_simulated_disk::seed_count(1000)) {
         let trace = run(seed).unwrap();
         assert_eq!(trace, run(seed).unwrap(), "seed {seed} gives another history the second time");
         assert_ne!(before.replace(trace), Some(trace), "seed {seed} gives the history of the one before");
