@@ -1,6 +1,6 @@
 #!/bin/sh
-# Starts a whole cluster as processes on loopback, shows that it works, and keeps it running. Called by `make cluster`.
-# MASTERS, VOLUME_SERVERS, FILERS and GATEWAYS say how many of each, REPLICAS how often a volume is kept.
+# Starts a cluster on loopback, checks that it works, and keeps it running. Called by `make cluster`.
+# MASTERS, VOLUME_SERVERS, FILERS and GATEWAYS set the process counts, and REPLICAS the replicas per volume.
 set -eu
 cd "$(dirname "$0")/.."
 hay=$PWD/target/release/hay
@@ -14,7 +14,7 @@ work=$(mktemp -d)
 started=""
 roles=""
 
-# In the order of their start; they end the other way round, so that each finds what it needs to the last.
+# In start order. They stop in reverse order, so each process outlives those that depend on it.
 finish() {
     status=$?
     trap - EXIT TERM HUP
@@ -31,7 +31,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 trap 'exit 129' HUP
 
-# start NAME ARGUMENTS: its log goes to DIR/NAME.log. Away from the terminal's Ctrl-C, which is this script's.
+# start NAME ARGUMENTS: logs to DIR/NAME.log. The process is detached, so only this script receives Ctrl-C.
 start() {
     name=$1
     shift
@@ -41,7 +41,7 @@ start() {
     echo "  $name	pid $!	log $dir/$name.log"
 }
 
-# Names of the roles that have ended. A child that nobody has waited for is still there, as a zombie.
+# Prints the roles that have exited. A child that has not been reaped still exists as a zombie.
 ended() {
     for role in $roles; do
         case $(sed -n 's/^State:[[:space:]]*\(.\).*/\1/p' "/proc/${role##*:}/status" 2>/dev/null) in
@@ -84,7 +84,7 @@ n=1
 while [ "$n" -le "$filers" ]; do
     peers=""
     [ "$filers" -eq 1 ] || peers="--peers $at_filers"
-    # The first one's directory is called as it was when there could be only one.
+    # The first directory has no number, for compatibility with existing clusters.
     name=filer$([ "$n" -eq 1 ] || echo "-$n")
     # shellcheck disable=SC2086
     start "$name" filer --dir "$dir/$name" --listen "127.0.0.1:$((port + 30 + n))" --masters "$at_masters" \

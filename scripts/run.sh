@@ -8,10 +8,10 @@ server=""
 finish() {
     status=$?
     trap - EXIT TERM
-    # A second Ctrl-C is the server's: it then stops at once, and this goes on to the end.
+    # A second Ctrl-C stops the server at once. This script ignores it and finishes the cleanup.
     trap '' INT
     if [ -n "$server" ]; then
-        # After Ctrl-C the terminal has told the server already, who takes this for the same wish.
+        # After Ctrl-C the server already has a SIGINT, and treats this signal as the same request.
         kill -TERM "$server" 2>/dev/null || true
         wait "$server" 2>/dev/null || true
     fi
@@ -26,7 +26,7 @@ trap 'exit 143' TERM
 server=$!
 export HAY_CREDENTIALS="$DIR/credentials.toml"
 if ! "$hay" wait --timeout 60s --pid "$server"; then
-    # The server has said why.
+    # The server has already printed the cause.
     wait "$server" || exit $?
     exit 1
 fi
