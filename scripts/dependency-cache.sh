@@ -16,9 +16,9 @@ cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
 archive=$cache/dependencies-$profile-$(rustc -vV | sha256sum | cut -c1-12).tar
 dir=${CARGO_TARGET_DIR:-target}/$profile
 
-# Identifies the set of third-party crates that are compiled in the target directory.
-contents() {
-    find "$dir/.fingerprint" -mindepth 1 -maxdepth 1 ! -name 'hay-*' -printf '%f\n' | sort | sha256sum
+# The number of third-party build units in the target directory. It only grows after a restore.
+units() {
+    find "$dir/.fingerprint" -mindepth 1 -maxdepth 1 ! -name 'hay-*' | wc -l
 }
 
 restore() {
@@ -29,14 +29,15 @@ restore() {
     mkdir -p "$dir.$$"
     if tar -xf "$archive" -C "$dir.$$"; then
         mv -T "$dir.$$" "$dir"
-        contents >"$dir/.cached"
     else
         echo "$archive cannot be unpacked; compiling the dependencies instead" >&2
+        rm -f "$archive.units"
     fi
 }
 
 save() {
-    if [ -f "$archive" ] && [ "$(contents)" = "$(cat "$dir/.cached" 2>/dev/null)" ]; then
+    # A checkout that has built only some crates must not replace a more complete archive.
+    if [ -f "$archive" ] && [ "$(units)" -le "$(cat "$archive.units" 2>/dev/null || echo 0)" ]; then
         return
     fi
     mkdir -p "$cache"
@@ -46,7 +47,7 @@ save() {
         rm -f "$archive"
     elif tar -cf "$archive.$$" --format=posix -C "$dir" "$@"; then
         mv "$archive.$$" "$archive"
-        contents >"$dir/.cached"
+        units >"$archive.units"
     else
         echo "$archive was not updated; the build is not affected" >&2
     fi
