@@ -58,7 +58,9 @@ impl Source {
 
 /// The code of the product, without tests.
 pub fn product_code() -> String {
-    sources().iter().filter(|source| !source.is_below("tests")).map(Source::code).collect()
+    // The benchmarks only read metrics, so a name that appears there proves nothing.
+    let is_product = |source: &&Source| !source.is_below("tests") && !source.is_below("crates/bench");
+    sources().iter().filter(is_product).map(Source::code).collect()
 }
 
 /// Every Rust file of the tree.
