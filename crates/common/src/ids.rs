@@ -107,9 +107,9 @@ macro_rules! number_id {
     };
 }
 
-number_id!(/// A volume, given by the masters and never used again.
+number_id!(/// A volume. The masters assign these ids and never reuse them.
     VolumeId, u32);
-number_id!(/// The epoch of a volume: appends of a lower one are refused.
+number_id!(/// A volume's epoch. Appends that carry a lower one are rejected.
     Epoch, u64);
 number_id!(/// A member of a Raft group.
     MemberId, u64);
@@ -162,33 +162,33 @@ macro_rules! uuid_id {
 
 uuid_id!(/// A billing and isolation domain.
     TenantId, "tenant id");
-uuid_id!(/// Who acts: a user, a service key or the administrator. Groups of users are named by such ids, too.
+uuid_id!(/// A user, a service key or the administrator. Groups use these ids too.
     PrincipalId, "principal id");
-uuid_id!(/// One secret of a key: the access key id of signatures. No secret itself.
+uuid_id!(/// The access key id of one of a key's secrets, used in signatures. It is not secret.
     KeyId, "access key id");
-uuid_id!(/// The metadata of one path. Never used again.
+uuid_id!(/// The metadata entry of one path. Never reused.
     EntryId, "entry id");
 uuid_id!(/// A file's chunk list, before and after it has been published.
     ManifestId, "manifest id");
-uuid_id!(/// One needle as the metadata knows it.
+uuid_id!(/// The metadata's record of one stored copy of a content.
     CopyId, "copy id");
 uuid_id!(/// An ingest session of a gateway.
     SessionId, "session id");
 uuid_id!(/// The cluster that a directory, a credential or a volume belongs to.
     ClusterId, "cluster id");
-uuid_id!(/// A server's own identity, kept in a file of its directory.
+uuid_id!(/// A server's identity, stored in a file in its directory.
     NodeId, "node id");
 uuid_id!(/// A backup of a filer's metadata.
     BackupId, "backup id");
-uuid_id!(/// What a tenant lets others import by a reference.
+uuid_id!(/// A share, which other tenants can import with its reference.
     ShareId, "share id");
-uuid_id!(/// One import of what another tenant shares.
+uuid_id!(/// One import of another tenant's share.
     ImportId, "import id");
-uuid_id!(/// An upload that takes several requests.
+uuid_id!(/// A resumable upload.
     UploadId, "upload id");
-uuid_id!(/// A secret that the keys of encrypted contents follow from.
+uuid_id!(/// A secret from which the keys of encrypted contents are derived.
     DomainKeyId, "domain key id");
-uuid_id!(/// One writing of a volume file: a compacted volume has another.
+uuid_id!(/// One generation of a volume's file. Compaction creates a new one.
     Incarnation, "volume incarnation");
 
 #[cfg(test)]
