@@ -64,7 +64,7 @@ fn any_range_shows_the_same_rows_as_in_memory() {
     stored.apply(&more);
     let all: Vec<Key> = memory.keys().cloned().collect();
     let mut random = StdRng::seed_from_u64(7);
-    for seed in 0..1_500 {
+    for seed in 0..hay_simulated_disk::seed_count(1_500) {
         let (a, b) = (bound(&mut random, &all), bound(&mut random, &all));
         let range = a.clone().min(b.clone())..a.max(b);
         let order = if seed % 2 == 0 { Order::Forward } else { Order::Reverse };

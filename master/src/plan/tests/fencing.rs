@@ -347,7 +347,7 @@ fn first_wrong(broken: Broken, seeds: u64) -> Option<(u64, String)> {
 
 #[test]
 fn no_disagreement_about_an_epoch_loses_a_needle() {
-    assert_eq!(first_wrong(Broken::Nothing, 10_000), None);
+    assert_eq!(first_wrong(Broken::Nothing, hay_simulated_disk::seed_count(10_000)), None);
 }
 
 #[test]

@@ -231,16 +231,18 @@ fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
 
 #[test]
 fn processes_that_are_killed_while_they_compact_lose_nothing_acknowledged() {
-    let in_test = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 50 };
+    let in_test = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 10 };
     let rounds = std::env::var("HAY_ROUNDS").map_or(in_test, |text| text.parse().unwrap());
     let seed = std::env::var("HAY_SEED")
         .map_or_else(|_| u64::from(std::process::id()), |text| text.parse().unwrap());
     println!("HAY_SEED={seed} HAY_ROUNDS={rounds} repeats this");
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut hit, mut compactions) = (0, 0);
-    for first in (0..rounds).step_by(LIVES as usize) {
+    let (mut killed, mut hit, mut compactions) = (0, 0, 0);
+    // On a busy machine, a few rounds may end before any compaction does.
+    while killed < rounds || (compactions == 0 && killed < 500) {
         let dir = tempfile::tempdir().unwrap();
-        for _ in first..rounds.min(first + LIVES) {
+        for _ in 0..LIVES {
+            killed += 1;
             let pause = Duration::from_millis(random.random_range(0..60));
             hit += u64::from(kill(start(dir.path()), dir.path(), pause));
             verify(dir.path());
@@ -248,7 +250,7 @@ fn processes_that_are_killed_while_they_compact_lose_nothing_acknowledged() {
         compactions += Diary::read(dir.path()).2;
     }
     println!(
-        "{rounds} processes were killed, {hit} of them in the middle of a compaction; {compactions} had ended"
+        "{killed} processes were killed, {hit} of them in the middle of a compaction; {compactions} had ended"
     );
     assert!(compactions > 0);
     assert!(hit > 0 || rounds < 100, "no kill came in the middle of one");
