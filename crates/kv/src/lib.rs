@@ -1,6 +1,7 @@
-//! An ordered store of keys and values behind one trait, for what a server knows beside its data and may have no memory for.
+//! Ordered key-value stores behind one trait, for server indexes that may not fit in memory.
 //!
-//! Who stores something here must be able to make it again: an engine whose files are damaged says so, and is begun anew.
+//! Users of this crate must be able to rebuild what they store. An engine reports corrupt files as an error,
+//! and the caller then recreates it.
 
 pub mod leveldb;
 mod memory;
@@ -15,38 +16,29 @@ pub use rocks::RocksDb;
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// One store. Keys are in the order of their bytes. All calls may block.
+/// An ordered key-value store. Keys sort bytewise. Every call may block.
 pub trait Engine: Send + Sync {
-    /// The value of a key; `None` where there is none, and only then.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Returns the value of `key`. `None` always means that the key is absent; corruption is an error.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
-    /// The first rows from `from` on and below `to`, at most `limit`. What it reads does not drive out what others have cached.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Returns the first `limit` rows in `from..to`. A scan does not evict other data from the cache.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError>;
 
-    /// Does all of a batch or nothing, whatever crash. With `synced` it is on disk when this returns, and with it every batch before;
-    /// without, a crash may take it back, together with all that came after it.
+    /// Applies `batch` atomically, even across a crash. With `synced`, this batch and all earlier ones are on
+    /// disk on return. Otherwise a crash may lose it together with all later ones.
     ///
     /// # Errors
-    /// Damage, I/O. Whether it is done is not known then.
+    /// After corruption or an I/O error, the batch may or may not have been applied.
     fn write(&self, batch: Batch, synced: bool) -> Result<(), KvError>;
 
-    /// Deletes all rows from `from` on and below `to`. A crash may take that back.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Deletes all rows in `from..to`. The deletion is not synced, so a crash may undo it.
     fn delete_range(&self, from: &[u8], to: &[u8]) -> Result<(), KvError>;
 
-    /// Bytes of memory that it takes now, as far as it knows.
+    /// Returns the engine's estimate of its current memory usage.
     fn memory_bytes(&self) -> u64;
 }
 
-/// Changes that are made together. Of several of one key the last counts.
+/// Changes that are applied atomically. If a key appears several times, the last change wins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
@@ -56,19 +48,19 @@ impl Batch {
         self.0.push((key.into(), Some(value.into())));
     }
 
-    /// Deletes a key, whether it is there or not.
+    /// Deletes a key. The key need not exist.
     pub fn delete(&mut self, key: impl Into<Vec<u8>>) {
         self.0.push((key.into(), None));
     }
 }
 
-/// Why an engine does not answer.
+/// Failure of an engine.
 #[derive(Debug, thiserror::Error)]
 pub enum KvError {
-    /// What is on disk is not what was written: it is to be begun anew.
+    /// The files are corrupt, and the store must be rebuilt.
     #[error("its files are damaged: {0}")]
     Damaged(Box<dyn Error + Send + Sync>),
-    /// The disk, or the room on it.
+    /// An I/O error, such as a full disk.
     #[error("{0}")]
     Io(Box<dyn Error + Send + Sync>),
 }

@@ -1,4 +1,4 @@
-//! All rows in memory: gone with the process.
+//! In-memory engine. Its rows are lost when the process exits.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 
 use crate::{Batch, Engine, KvError, Row};
 
-/// Rows in memory.
+/// An engine backed by a `BTreeMap`.
 #[derive(Debug, Default)]
 pub struct Memory(RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
 
@@ -18,7 +18,7 @@ impl Engine for Memory {
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
         if from >= to {
-            // A map panics there.
+            // `BTreeMap::range` panics on an inverted range.
             return Ok(Vec::new());
         }
         let rows = self.0.read();

@@ -1,4 +1,4 @@
-//! RocksDB, kept small: what it holds in memory is its cache, two memtables, and little for each file.
+//! RocksDB engine tuned for low memory use: the block cache, two memtables and a small amount per file.
 
 use std::path::Path;
 
@@ -9,34 +9,29 @@ use rocksdb::{
 
 use crate::{Batch, Engine, KvError, Row};
 
-/// Bytes of a memtable. There are two at most: one is written to while the other goes to disk.
+/// Size of one memtable. There are at most two: one takes writes while the other is flushed.
 const MEMTABLE_BYTES: usize = 2 << 20;
-/// Files that are kept open: those of a hundred million rows and more. To open one again takes a millisecond.
+/// Maximum number of open files, enough for over 100 million rows. Reopening a file takes a millisecond.
 const OPEN_FILES_MAX: i32 = 384;
-/// They are remembered in four parts. Of the 64 that RocksDB would make some are full long before all are.
+/// The table cache has four shards. With RocksDB's default of 64, some shards fill long before the cache
+/// does.
 const OPEN_FILES_PARTS_BITS: i32 = 2;
 
-/// RocksDB in a directory of its own, which may be removed as a whole.
+/// A RocksDB database. It owns its directory, which can be deleted as a unit.
 pub struct RocksDb {
     db: DB,
     cache: Cache,
 }
 
 impl RocksDb {
-    /// Opens the one in `dir`, or makes it. `cache_bytes`: for blocks, and for the filters and indexes that lead to them.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Opens or creates the database in `dir`. `cache_bytes` covers data blocks, filters and indexes.
     pub fn open(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
         let cache = Cache::new_lru_cache(cache_bytes);
         let db = DB::open(&options(&cache), dir).map_err(failed)?;
         Ok(Self { db, cache })
     }
 
-    /// Opens the one in `dir`, which must be there, to look at it: nothing is written but its own text log.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Opens the existing database in `dir` read-only. RocksDB writes only its info log.
     pub fn open_to_read(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
         let cache = Cache::new_lru_cache(cache_bytes);
         let db = DB::open_for_read_only(&options(&cache), dir, false).map_err(failed)?;
@@ -49,7 +44,8 @@ fn options(cache: &Cache) -> Options {
     blocks.set_block_cache(cache);
     blocks.set_block_size(4 << 10);
     blocks.set_bloom_filter(10.0, false);
-    // In pieces that come and go in the cache like data: whole, those of many rows would be larger than it.
+    // Partition indexes and filters so that they are cached like data. With many rows, unpartitioned ones
+    // would exceed the cache.
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
     blocks.set_metadata_block_size(4 << 10);
@@ -59,11 +55,11 @@ fn options(cache: &Cache) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.set_block_based_table_factory(&blocks);
-    // After a crash: the rows of one moment, and none of what came after it.
+    // Recover to a consistent point in time, without any later writes.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(2);
-    // A file's filters and indexes are in memory while it is written.
+    // Keep files small: a file's filters and indexes stay in memory while it is written.
     options.set_target_file_size_base(8 << 20);
     options.set_max_bytes_for_level_base(32 << 20);
     options.set_level_compaction_dynamic_level_bytes(true);

@@ -1,4 +1,4 @@
-//! What every engine does, and what those on disk do beyond it: rows outlive the process, whole batches of them.
+//! Conformance tests for all engines, and durability and batch atomicity tests for the on-disk ones.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::*;
 
 const CACHE_BYTES: usize = 1 << 20;
 
-/// An engine on disk, and the ending of its tables.
+/// An on-disk engine and the extension of its table files.
 struct OnDisk {
     open: fn(&Path) -> Result<Box<dyn Engine>, KvError>,
     tables: &'static str,
@@ -23,7 +23,7 @@ const ON_DISK: [OnDisk; 2] = [
 ];
 
 fn key(n: u32) -> Vec<u8> {
-    // Of several lengths, so that some begin with others.
+    // Vary the length, so that some keys are prefixes of others.
     n.to_be_bytes()[..2 + n as usize % 3].to_vec()
 }
 
@@ -31,7 +31,7 @@ fn all(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     engine.scan(&[], &[0xff; 8], usize::MAX).unwrap().into_iter().collect()
 }
 
-/// The same operations from a seed, on an engine and on a map.
+/// Applies the same seeded random operations to an engine and a map, and compares them.
 fn agrees_with_a_map(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut model = BTreeMap::new();
@@ -106,7 +106,7 @@ fn copy(from: &Path) -> tempfile::TempDir {
     to
 }
 
-/// Of batch `n`: each has ten rows.
+/// Returns batch number `n`, which has ten rows.
 fn batch(n: u32) -> Batch {
     let mut batch = Batch::default();
     (0..10u32).for_each(|row| batch.put([n.to_be_bytes(), row.to_be_bytes()].concat(), [n as u8; 100]));
@@ -146,7 +146,7 @@ fn a_log_that_ends_anywhere_leaves_whole_batches_and_none_behind_a_gap() {
 fn without_its_log_leveldb_has_all_that_was_synced_and_no_gap() {
     let dir = tempfile::tempdir().unwrap();
     let engine = LevelDb::open(dir.path(), CACHE_BYTES).unwrap();
-    // More than a memtable between two that are synced: some of these come to a table by themselves.
+    // Write more than a memtable between syncs, so that some unsynced batches are flushed too.
     const MANY: u32 = 9_000;
     let mut seen = 0;
     for n in 0..MANY {
@@ -155,7 +155,7 @@ fn without_its_log_leveldb_has_all_that_was_synced_and_no_gap() {
         if n % 1_000 != 500 {
             continue;
         }
-        // What the disk has while the process runs, and of its log nothing.
+        // Simulate a crash that loses the log.
         let left = copy(dir.path());
         for path in files(left.path()).into_keys().filter(|path| path.extension().is_some_and(|e| e == "log"))
         {
@@ -180,7 +180,7 @@ fn what_is_synced_while_others_write_is_in_a_table_of_leveldb() {
     for round in 0..30 {
         let (begun, is_synced) = (AtomicU32::new(0), AtomicBool::new(false));
         let write = |other: u8| {
-            // Too few to come to a table by themselves.
+            // Too few writes to fill a memtable.
             for n in 0..2_000u16 {
                 let mut one = Batch::default();
                 one.put([&[0xff, other][..], &n.to_be_bytes()].concat(), "");
@@ -201,7 +201,7 @@ fn what_is_synced_while_others_write_is_in_a_table_of_leveldb() {
             engine.write(batch(round), true).unwrap();
             is_synced.store(true, Ordering::Relaxed);
         });
-        // What the disk has while the process runs. Its log is not read.
+        // Simulate a crash by copying the files. The log is ignored on open.
         let rows = all(&LevelDb::open(copy(dir.path()).path(), CACHE_BYTES).unwrap());
         assert!(batch(round).0.iter().all(|(key, _)| rows.contains_key(key)), "round {round}");
     }
@@ -217,7 +217,7 @@ fn damage_is_an_error_and_never_a_missing_row() {
 fn finds_damage(OnDisk { open, tables }: &OnDisk) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path()).unwrap();
-    // More than a memtable, so that there are tables.
+    // Write more than a memtable, so that table files exist.
     (0..10_000).for_each(|n| engine.write(batch(n), false).unwrap());
     drop(engine);
     let all_tables = || files(dir.path()).into_keys().filter(|p| p.extension().is_some_and(|e| e == *tables));
@@ -240,7 +240,7 @@ fn finds_damage(OnDisk { open, tables }: &OnDisk) {
                 Err(error) => panic!("{error}"),
             }
         }
-        // What is passed over is told, also where the rows that were wanted are behind it.
+        // A scan must report skipped rows even if it reaches its limit after them.
         match engine.scan(&[], &[0xff; 8], 99_999) {
             Ok(rows) => assert!(
                 rows.into_iter()

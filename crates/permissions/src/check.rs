@@ -1,4 +1,4 @@
-//! Whether somebody has a relation to an object.
+//! Checks whether a principal has a relation to an object.
 
 use std::collections::HashMap;
 
@@ -6,63 +6,59 @@ use crate::goals::{Run, Truth};
 use crate::model::{Definition, Model, Rewrite, Taken};
 use crate::tuple::{Grant, Id, Subject, Tuple, Tuples, Userset, Which};
 
-/// Subjects that are read at once.
+/// Number of subjects read per page.
 const PAGE: usize = 64;
 
-/// How far a question is followed. Where one of these is reached, nobody gets anything from what lies beyond.
+/// Limits on the work for one query. Tuples beyond a limit never grant access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Steps from the object to whoever asks: each directory above it, each group in a group, each relation that follows from another.
+    /// Maximum steps from the object to the principal. Each parent directory, nested group and computed
+    /// relation is one step.
     pub depth: u32,
-    /// Sets and objects that the tuples of one relation to one object name.
+    /// Maximum number of sets and objects among the subjects of one `object#relation`.
     pub breadth: u32,
-    /// Tuples that are read for one question, and looks for more.
+    /// Read budget of one query. Each lookup and each tuple read costs one.
     pub reads: u32,
 }
 
-/// What came of a check.
+/// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
     /// The subject has the relation.
     Allowed,
-    /// It has not.
+    /// The subject does not have the relation.
     Denied,
-    /// A limit was reached before that was certain. To be treated as denied.
+    /// A limit was reached before the answer was certain. Callers must treat this as denied.
     Undecided,
 }
 
 impl Decision {
-    /// Whether the subject may.
+    /// Returns true only for `Allowed`.
     pub fn is_allowed(self) -> bool {
         self == Self::Allowed
     }
 }
 
-/// All that questions are answered from.
+/// The inputs needed to evaluate permission queries.
 pub struct Permissions<'a, T: ?Sized> {
-    /// What relations mean.
+    /// The relation definitions.
     pub model: &'a Model,
-    /// Where tuples are read.
+    /// The source of tuples.
     pub tuples: &'a T,
-    /// The time, in ms since 1970.
+    /// Current time in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// How far each question is followed.
+    /// Limits for each query.
     pub limits: Limits,
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// Whether `principal` is in `of`.
-    ///
-    /// # Errors
-    /// When tuples can't be read.
+    /// Checks whether `principal` is in the userset `of`.
     pub fn check(&self, principal: Id, of: &Userset) -> Result<Decision, T::Error> {
         Checker::new(self, Who::Principal(principal)).check(of)
     }
 
-    /// Whether `principal` is in each of `sets`. What several of them depend on is looked up once; the limit of reads is for each.
-    ///
-    /// # Errors
-    /// When tuples can't be read.
+    /// Checks `principal` against each of `sets`. Shared dependencies are looked up once, and each set gets
+    /// its own read budget.
     pub fn check_all(&self, principal: Id, sets: &[Userset]) -> Result<Vec<Decision>, T::Error> {
         let mut checker = Checker::new(self, Who::Principal(principal));
         let each = sets.iter().map(|of| {
@@ -73,22 +69,22 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
     }
 }
 
-/// Whom a question is about.
+/// The subject of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Who {
     Principal(Id),
-    /// One whom no tuple names.
+    /// A principal that no tuple names.
     Stranger,
 }
 
-/// Answers questions about one subject in one snapshot.
+/// Evaluates queries about one subject in one snapshot.
 pub(crate) struct Checker<'a, T: ?Sized> {
     model: &'a Model,
     tuples: &'a T,
     now_ms: u64,
     limits: Limits,
     who: Who,
-    /// What is certain.
+    /// Cache of definite results.
     known: HashMap<Userset, bool>,
     pub(crate) reads_left: u32,
 }
@@ -116,8 +112,9 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
         })
     }
 
-    /// Whether the subject is in what `rewrite` gives for `of`, all of it followed: for what is excluded, which must be certain.
-    /// Calls itself only as deep as exclusions stand in exclusions, which models keep from going round, and [`Limits::depth`] in any case.
+    /// Fully evaluates `rewrite` for `of` in a separate search. Used for the excluded side of an exclusion,
+    /// which must be final. Recursion is bounded by the nesting of exclusions, which cannot be cyclic in a
+    /// valid model, and by [`Limits::depth`].
     pub(crate) fn settle(
         &mut self,
         rewrite: &'a Rewrite,
@@ -135,7 +132,7 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
 
     fn solve(&mut self, mut run: Run<'a>, root: u32) -> Result<Truth, T::Error> {
         let truth = run.solve(self, root)?;
-        // What is unknown may be found out by a question that comes closer to it.
+        // Unknown results are not cached: a query that starts closer to them may resolve them.
         self.known.extend(run.certain());
         Ok(truth)
     }
@@ -159,7 +156,7 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
         enough
     }
 
-    /// Whether a tuple of `of` names the subject itself.
+    /// Checks whether a tuple of `of` names the subject directly.
     pub(crate) fn is_named(&mut self, definition: &Definition, of: &Userset) -> Result<Truth, T::Error> {
         let Who::Principal(id) = self.who else { return Ok(Truth::No) };
         if !definition.takes.contains(&Taken::Principals) {
@@ -172,7 +169,7 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
         Ok(if found.is_some_and(|grant| grant.holds(self.now_ms)) { Truth::Yes } else { Truth::No })
     }
 
-    /// The sets and objects that tuples of `of` name, and whether these are all.
+    /// Returns the sets and objects that tuples of `of` name, and whether the list is complete.
     pub(crate) fn sets(
         &mut self,
         definition: &Definition,
@@ -186,7 +183,7 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
         let mut page: Vec<(Subject, Grant)> = Vec::new();
         let (mut after, mut seen) = (None, 0);
         loop {
-            // One more than are followed, to see whether there are more.
+            // Read one more than the limit, to detect whether it is exceeded.
             let max = PAGE.min(breadth.saturating_add(1).saturating_sub(seen));
             page.clear();
             self.tuples.subjects(of, Which::Sets, after.as_ref(), max, &mut page)?;
@@ -196,7 +193,7 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
                 page.iter().filter(|(subject, grant)| grant.holds(now_ms) && definition.takes(subject));
             found.extend(good.map(|(subject, _)| *subject));
             if !in_limits {
-                // What was read holds all the same.
+                // The tuples read so far still count.
                 found.truncate(breadth);
                 return Ok((found, false));
             }

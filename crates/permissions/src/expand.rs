@@ -1,44 +1,41 @@
-//! Why somebody has a relation: its definition, with the tuples that it rests on.
+//! Expands a relation into its definition and tuples, to explain why a subject has it.
 
 use crate::check::Permissions;
 use crate::model::Rewrite;
 use crate::tuple::{Grant, Object, Subject, Tuples, Userset, Which};
 
-/// Subjects and the conditions under which they were named.
+/// Subjects with the conditions of their grants.
 type Named = Vec<(Subject, Grant)>;
 
-/// What gives a relation to an object. One step: the sets in it can be expanded in their turn.
+/// One level of expansion of a relation. The usersets in it can be expanded further.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expanded {
-    /// Whom the tuples name, in their order.
+    /// The subjects that tuples name directly, in tuple order.
     Named {
-        /// With the conditions that hold now.
+        /// The unexpired subjects and their grants.
         subjects: Vec<(Subject, Grant)>,
-        /// Whether a limit left some out.
+        /// True if a limit truncated the list.
         more: bool,
     },
-    /// All who are in this set.
+    /// All members of this userset.
     Set(Userset),
-    /// All who are in one of these sets, of objects that a tuple names.
+    /// The members of usersets on related objects, such as the parent directory.
     Through {
-        /// Which.
+        /// One userset per related object.
         sets: Vec<Userset>,
-        /// Whether a limit left some out.
+        /// True if a limit truncated the list.
         more: bool,
     },
-    /// Any of these.
+    /// Subjects in any operand.
     Union(Vec<Expanded>),
-    /// Both.
+    /// Subjects in both operands.
     Intersection(Box<Expanded>, Box<Expanded>),
-    /// The first but not the second.
+    /// Subjects in the first operand but not in the second.
     Exclusion(Box<Expanded>, Box<Expanded>),
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// What gives `of` to whoever has it; nothing where there is no such relation.
-    ///
-    /// # Errors
-    /// When tuples can't be read.
+    /// Expands `of` by one level. Returns `None` if the model does not define the relation.
     pub fn expand(&self, of: &Userset) -> Result<Option<Expanded>, T::Error> {
         match self.model.get(of.object.kind, of.relation) {
             Some(definition) => self.expanded(&definition.rewrite, of).map(Some),
@@ -79,7 +76,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
         })
     }
 
-    /// Whom the tuples of `of` name, and whether there are more than are followed.
+    /// Returns the subjects of `of`, and whether they exceed the breadth limit.
     fn named(&self, of: &Userset) -> Result<(Named, bool), T::Error> {
         let (mut subjects, breadth) = (Vec::new(), self.limits.breadth as usize);
         self.tuples.subjects(of, Which::All, None, breadth.saturating_add(1), &mut subjects)?;

@@ -1,7 +1,9 @@
-//! The search behind a check: goals `object#relation` that depend on one another, each read once, and what is known of them.
+//! The graph search that evaluates a check. Goals (`object#relation`) depend on each other, and each is read
+//! once.
 //!
-//! Truths only rise, from "no" over "unknown" to "yes", until nothing changes: the least fixpoint, so that cycles give nobody anything and
-//! end by themselves. The search goes breadth first and stops as soon as the question is answered with "yes".
+//! Values only rise, from `No` through `Unknown` to `Yes`, until nothing changes. The result is the least
+//! fixpoint, so cycles terminate and grant nothing. The search is breadth first and stops as soon as the root
+//! is `Yes`.
 
 use std::collections::HashMap;
 
@@ -9,7 +11,7 @@ use crate::check::Checker;
 use crate::model::Rewrite;
 use crate::tuple::{Subject, Tuples, Userset};
 
-/// What is known of a goal. In this order a union is the maximum and an intersection the minimum.
+/// The three-valued result of a goal, ordered so that union is the maximum and intersection the minimum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Truth {
     No,
@@ -30,15 +32,15 @@ impl Truth {
 
 #[derive(Clone, Copy)]
 enum Kind<'m> {
-    /// Whether the subject is in this set: read when its turn comes.
+    /// Whether the subject is in this userset. Its tuples are read when the search reaches the node.
     Goal(Userset),
-    /// The highest of what leads to it.
+    /// The maximum of its inputs (a union).
     Sum,
-    /// The lower of two.
+    /// The minimum of two operands (an intersection or exclusion).
     Gate { of: Userset, left: u32, right: Right<'m> },
 }
 
-/// The second operand of an intersection or exclusion. It costs nothing until the first may hold.
+/// The second operand of an intersection or exclusion. It is evaluated only once the first rises above `No`.
 #[derive(Clone, Copy)]
 enum Right<'m> {
     And(&'m Rewrite),
@@ -54,27 +56,27 @@ struct Node<'m> {
     first_edge: Option<u32>,
 }
 
-/// Leads from a node to one that depends on it, and to the next edge from the same node.
+/// An edge to a dependent node. `next` links the edges that leave the same node.
 #[derive(Clone, Copy)]
 struct Edge {
     to: u32,
     next: Option<u32>,
 }
 
-/// One search.
+/// The state of one search.
 #[derive(Default)]
 pub(crate) struct Run<'m> {
     nodes: Vec<Node<'m>>,
     edges: Vec<Edge>,
     goals: HashMap<Userset, u32>,
-    /// Nodes of which those that depend on them have not heard yet.
+    /// Nodes whose new value has not yet been propagated to their dependents.
     risen: Vec<u32>,
-    /// The first node that was not read yet.
+    /// Index of the first unread node.
     next: usize,
 }
 
 impl<'m> Run<'m> {
-    /// Finds out whether `root` holds.
+    /// Runs the search and returns the value of `root`.
     pub(crate) fn solve<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
@@ -96,7 +98,7 @@ impl<'m> Run<'m> {
         }
     }
 
-    /// The goals of which the truth is certain, once the search is over.
+    /// Returns the goals with a definite result. Call this after the search has ended.
     pub(crate) fn certain(&self) -> impl Iterator<Item = (Userset, bool)> + '_ {
         let whole = self.next == self.nodes.len();
         self.goals.iter().filter_map(move |(of, node)| match self.value(*node) {
@@ -106,7 +108,7 @@ impl<'m> Run<'m> {
         })
     }
 
-    /// A node for whether the subject is in `of`, the same one each time.
+    /// Returns the node for the goal `of`, creating it on first use.
     pub(crate) fn goal<T: Tuples + ?Sized>(
         &mut self,
         checker: &Checker<'m, T>,
@@ -130,12 +132,12 @@ impl<'m> Run<'m> {
         node
     }
 
-    /// A node that has what leads to it.
+    /// Creates a node whose value is the maximum of its inputs.
     pub(crate) fn sum(&mut self, depth: u32) -> u32 {
         self.node(Kind::Sum, depth)
     }
 
-    /// Adds what `rewrite` gives for `of` to `target`.
+    /// Adds `rewrite`, evaluated for `of`, as an input of `target`.
     pub(crate) fn begin<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
@@ -189,7 +191,7 @@ impl<'m> Run<'m> {
         }
         match checker.definition(of) {
             Some(definition) => self.begin(checker, &definition.rewrite, of, node),
-            // Nobody can have what is not defined.
+            // An undefined relation has no members.
             None => Ok(()),
         }
     }
@@ -233,7 +235,7 @@ impl<'m> Run<'m> {
         self.begin(checker, first, of, left)
     }
 
-    /// Looks at a gate again after one of its operands has risen.
+    /// Re-evaluates a gate after one of its operands has risen.
     fn pass<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
@@ -261,7 +263,7 @@ impl<'m> Run<'m> {
         Ok(())
     }
 
-    /// Tells all that depends on what has risen.
+    /// Propagates risen values to all dependent nodes.
     fn tell<T: Tuples + ?Sized>(&mut self, checker: &mut Checker<'m, T>) -> Result<(), T::Error> {
         while let Some(risen) = self.risen.pop() {
             let value = self.value(risen);
@@ -321,7 +323,7 @@ impl<'m> Run<'m> {
         }
     }
 
-    /// A node that is not there would be a mistake of this file: nobody may then.
+    /// A missing node would be a bug in this module. It yields `Unknown`, which denies access.
     fn value(&self, node: u32) -> Truth {
         self.nodes.get(node as usize).map_or(Truth::Unknown, |node| node.value)
     }

@@ -1,7 +1,8 @@
-//! Who may do what, as relationship tuples `object#relation@subject`, after Zanzibar (USENIX ATC 2019).
+//! Permission evaluation on relationship tuples, `object#relation@subject`, as in Zanzibar (USENIX ATC 2019).
 //!
-//! Pure: tuples are read through [`Tuples`], so that a check sees the same snapshot as what it guards; the time and all limits come in.
-//! What can't be decided within the limits is denied, even where it depends on whom something excludes (docs/design/access-control.md).
+//! The crate does no I/O. Tuples are read through [`Tuples`], so a check sees the same snapshot as the
+//! operation that it guards. The caller supplies the time and all limits. A query that cannot be decided
+//! within the limits is denied, even if the undecided part is an exclusion (docs/design/access-control.md).
 
 mod check;
 mod expand;

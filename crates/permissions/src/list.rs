@@ -1,4 +1,5 @@
-//! What somebody has, and who has something: candidates are gathered along the tuples, generously, and each is checked.
+//! Lists a principal's objects or an object's subjects. Both collect a superset of candidates from the
+//! tuples, then check each one.
 
 use std::collections::BTreeSet;
 
@@ -6,32 +7,32 @@ use crate::check::{Checker, Decision, Permissions, Who};
 use crate::model::Rewrite;
 use crate::tuple::{Grant, Held, Id, Kind, Object, Relation, Subject, Tuples, Userset, Which};
 
-/// Tuples that are read at once.
+/// Number of tuples read per page.
 const PAGE: usize = 256;
 
-/// Objects to which somebody has a relation.
+/// The objects to which a principal has a relation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObjectsFound {
-    /// In the order of their ids.
+    /// Sorted by id.
     pub objects: Vec<Object>,
-    /// Whether these are all: otherwise a limit was reached.
+    /// False if a limit was reached and objects may be missing.
     pub complete: bool,
 }
 
-/// Who has a relation to an object.
+/// The subjects that have a relation to an object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SubjectsFound {
-    /// Whether everybody has it, save those in `except`.
+    /// True if everyone except the principals in `except` has the relation.
     pub everybody: bool,
-    /// Those that tuples name and that have it, in the order of their ids.
+    /// Principals that are named in tuples and have the relation, sorted by id.
     pub principals: Vec<Id>,
-    /// Where everybody has it: those who have it not.
+    /// The excluded principals, if `everybody` is set.
     pub except: Vec<Id>,
-    /// Whether nothing is left out: otherwise a limit was reached.
+    /// False if a limit was reached and subjects may be missing.
     pub complete: bool,
 }
 
-/// A walk along tuples. Whatever it has met is gone through once.
+/// A traversal of the tuple graph that visits each node once.
 struct Walk<N> {
     met: BTreeSet<N>,
     open: Vec<N>,
@@ -50,7 +51,7 @@ impl<N: Ord + Copy> Walk<N> {
         }
     }
 
-    /// Reads pages until the last. `read` gets where the page before ended.
+    /// Reads all pages, within the read budget. `read` receives the last item of the previous page.
     fn pages<R: Copy, E>(
         &mut self,
         mut read: impl FnMut(Option<&R>, usize, &mut Vec<(R, Grant)>) -> Result<(), E>,
@@ -58,7 +59,7 @@ impl<N: Ord + Copy> Walk<N> {
     ) -> Result<(), E> {
         let (mut page, mut after) = (Vec::new(), None);
         loop {
-            // Each look costs one, found or not.
+            // Each lookup costs one read, even if it finds nothing.
             let max = PAGE.min(self.reads_left.saturating_sub(1) as usize);
             if max == 0 {
                 self.complete = false;
@@ -80,12 +81,9 @@ impl<N: Ord + Copy> Walk<N> {
 }
 
 impl<T: Held + ?Sized> Permissions<'_, T> {
-    /// The objects of a kind to which `principal` has `relation`, as far as tuples lead to them.
+    /// Lists the objects of `kind` that are reachable through tuples and to which `principal` has `relation`.
     ///
-    /// The limit of reads is for the gathering, and once more for all checks together.
-    ///
-    /// # Errors
-    /// When tuples can't be read.
+    /// The read limit applies once to collecting candidates and once to all checks together.
     pub fn list_objects(
         &self,
         principal: Id,
@@ -127,7 +125,8 @@ impl<T: Held + ?Sized> Permissions<'_, T> {
         Ok(found)
     }
 
-    /// Meets what `subject` has by tuples of its own. `through`: only by the first relation, and then the second follows from it.
+    /// Visits the usersets whose tuples name `subject`. With `through`, follows only tuples of the first
+    /// relation and visits the second relation on their objects.
     fn meet_held(
         &self,
         walk: &mut Walk<Userset>,
@@ -147,19 +146,16 @@ impl<T: Held + ?Sized> Permissions<'_, T> {
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// Who is in `of`.
+    /// Lists the members of `of`.
     ///
-    /// The limit of reads is for the gathering, and once more for all checks together.
-    ///
-    /// # Errors
-    /// When tuples can't be read.
+    /// The read limit applies once to collecting candidates and once to all checks together.
     pub fn list_subjects(&self, of: &Userset) -> Result<SubjectsFound, T::Error> {
         let (mut walk, mut named) = (Walk::new(self.limits.reads), BTreeSet::new());
         walk.meet(*of);
         while let Some(of) = walk.open.pop() {
             let Some(definition) = self.model.get(of.object.kind, of.relation) else { continue };
             let mut leaves = Vec::new();
-            // Who is excluded matters, too, where everybody else has it.
+            // Follow excluded branches too: they supply the exceptions when everyone else has the relation.
             definition.rewrite.leaves(true, &mut |leaf, _| leaves.push(leaf));
             for leaf in leaves {
                 match leaf {
@@ -221,7 +217,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
             }
         }
         found.complete &= stranger != Decision::Undecided;
-        // Of those who were left out some may be excluded: then it is not said of everybody.
+        // An incomplete result may lack excluded principals, so it must not claim `everybody`.
         found.everybody = stranger.is_allowed() && found.complete;
         if !found.everybody {
             found.except.clear();

@@ -1,80 +1,76 @@
-//! What relations mean: which subjects they take, and how they follow from others.
+//! The permission model: which subjects each relation accepts, and how it derives from other relations.
 
 use crate::tuple::{Kind, Relation, Subject, Tuple};
 
-/// A kind of subject that a relation takes in tuples.
+/// A subject type that a relation accepts in its tuples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Taken {
-    /// Single principals.
+    /// Individual principals.
     Principals,
-    /// Everybody at once.
+    /// The wildcard subject, which matches every principal.
     Everybody,
-    /// Sets of this kind, as `group#member`.
+    /// Usersets of this type, such as `group#member`.
     Sets(Kind, Relation),
     /// Objects of this kind, for [`Rewrite::Through`].
     Objects(Kind),
 }
 
-/// Who has a relation to an object.
+/// The rule that determines which subjects have a relation (Zanzibar's userset rewrite).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rewrite {
-    /// Whom a tuple of this relation names, or a set in one.
+    /// Subjects that a tuple of this relation names, directly or through a userset.
     Direct,
-    /// Who has another relation to the same object.
+    /// Subjects that have another relation to the same object.
     Computed(Relation),
-    /// Who has `relation` to an object that a tuple `object#by@other` names: an editor of the directory.
+    /// Subjects that have `relation` to an object named by a tuple `object#by@other`, such as editors of the
+    /// parent directory.
     Through {
         /// A relation whose subjects are objects.
         by: Relation,
-        /// The relation to those.
+        /// The relation required on those objects.
         relation: Relation,
     },
-    /// Any of these.
+    /// Subjects in any operand.
     Union(Vec<Rewrite>),
-    /// Both.
+    /// Subjects in both operands.
     Intersection(Box<Rewrite>, Box<Rewrite>),
-    /// The first but not the second.
+    /// Subjects in the first operand but not in the second.
     Exclusion(Box<Rewrite>, Box<Rewrite>),
 }
 
-/// What a relation to one kind of object means.
+/// The definition of one relation on one kind of object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
-    /// To what.
     pub kind: Kind,
-    /// Which relation.
     pub relation: Relation,
-    /// Whom its tuples may name. Others don't count, even where they are stored.
+    /// The accepted subject types. Stored tuples with other subjects are ignored.
     pub takes: Vec<Taken>,
-    /// Who has it.
+    /// The rule for membership.
     pub rewrite: Rewrite,
 }
 
-/// Why definitions make no model.
+/// Why a set of definitions is not a valid model.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ModelError {
-    /// Two definitions of one relation.
+    /// A relation is defined twice.
     #[error("{1} of {0:?} is defined twice")]
     Twice(Kind, Relation),
-    /// A definition names a relation that the object does not have.
+    /// A definition refers to a relation that its object kind does not have.
     #[error("{1} of {0:?} is named but not defined")]
     Undefined(Kind, Relation),
-    /// Somebody would have a relation exactly if he had it not.
+    /// A relation depends on its own negation.
     #[error("{1} of {0:?} excludes what follows from itself")]
     ExcludesItself(Kind, Relation),
 }
 
-/// Definitions that fit together.
+/// A validated set of definitions.
 #[derive(Debug, Clone)]
 pub struct Model {
     definitions: Vec<Definition>,
 }
 
 impl Model {
-    /// Checks the definitions.
-    ///
-    /// # Errors
-    /// [`ModelError`].
+    /// Validates `definitions` and builds a model from them.
     pub fn new(definitions: Vec<Definition>) -> Result<Self, ModelError> {
         let model = Self { definitions };
         for (number, one) in model.definitions.iter().enumerate() {
@@ -96,7 +92,8 @@ impl Model {
             if let Some(error) = missing {
                 return Err(error);
             }
-            // Only so is there one answer, and one that can be found by settling the excluded side first.
+            // Without cycles through an exclusion, the answer is unique and can be found by evaluating the
+            // excluded side first.
             let excluded = model.leads_to(one).into_iter().filter(|(_, positive)| !positive);
             if excluded.map(|(to, _)| to).any(|to| model.reaches(to, (kind, relation))) {
                 return Err(ModelError::ExcludesItself(kind, relation));
@@ -105,22 +102,22 @@ impl Model {
         Ok(model)
     }
 
-    /// What a relation to such an object means.
+    /// Returns the definition of `relation` on objects of `kind`.
     pub fn get(&self, kind: Kind, relation: Relation) -> Option<&Definition> {
         self.definitions.iter().find(|d| d.kind == kind && d.relation == relation)
     }
 
-    /// All definitions.
     pub fn definitions(&self) -> &[Definition] {
         &self.definitions
     }
 
-    /// Whether the tuple means anything. Others are to be refused when somebody makes them.
+    /// Returns true if the model accepts `tuple`. Callers should refuse to store any other tuple.
     pub fn takes(&self, tuple: &Tuple) -> bool {
         self.get(tuple.of.object.kind, tuple.of.relation).is_some_and(|d| d.takes(&tuple.subject))
     }
 
-    /// The relations on which a definition depends, and whether they give (or take away).
+    /// Returns the relations that a definition depends on, each with true if it grants and false if it
+    /// excludes.
     fn leads_to(&self, one: &Definition) -> Vec<((Kind, Relation), bool)> {
         let mut found = Vec::new();
         one.rewrite.leaves(true, &mut |leaf, positive| match leaf {
@@ -161,7 +158,7 @@ impl Model {
 }
 
 impl Definition {
-    /// Whether its tuples may name `subject`.
+    /// Returns true if tuples of this relation may name `subject`.
     pub fn takes(&self, subject: &Subject) -> bool {
         let wanted = match subject {
             Subject::Everybody => Taken::Everybody,
@@ -174,7 +171,8 @@ impl Definition {
 }
 
 impl Rewrite {
-    /// Calls `each` with what is no operation, and with whether it gives.
+    /// Calls `each` for every leaf of the expression, with true if the leaf grants and false if it is inside
+    /// an exclusion.
     pub(crate) fn leaves<'r>(&'r self, positive: bool, each: &mut impl FnMut(&'r Rewrite, bool)) {
         match self {
             Self::Direct | Self::Computed(_) | Self::Through { .. } => each(self, positive),
@@ -185,18 +183,18 @@ impl Rewrite {
             }
             Self::Exclusion(left, right) => {
                 left.leaves(positive, each);
-                // What is excluded from the excluded still must be settled before.
+                // A doubly excluded leaf stays negative, because it must still be evaluated first.
                 right.leaves(false, each);
             }
         }
     }
 }
 
-/// What relations mean in Haystore: an owner is an editor, an editor a viewer; directories and namespaces pass their rights down to what
-/// is in them; groups and tenants may be in groups.
+/// Returns Haystore's model. An owner is an editor, and an editor is a viewer. Entries inherit from their
+/// directory or namespace. Groups can contain groups and tenants.
 ///
 /// # Errors
-/// None: a test makes it.
+/// Never fails in practice; a test builds the model.
 pub fn haystore() -> Result<Model, ModelError> {
     use Rewrite::{Computed, Direct, Through, Union};
     let members = Taken::Sets(Kind::Group, Relation::MEMBER);
@@ -221,7 +219,7 @@ pub fn haystore() -> Result<Model, ModelError> {
     for (relation, implied_by) in stronger {
         let mut takes = who.clone();
         if relation == Relation::VIEWER {
-            // Whoever lets everybody write has no tree for long.
+            // Public access is read-only: a world-writable tree would soon be destroyed.
             takes.push(Taken::Everybody);
         }
         let here: Vec<Rewrite> = [Direct].into_iter().chain(implied_by.map(Computed)).collect();

@@ -1,10 +1,10 @@
-//! Tuples, and how they are read.
+//! Relationship tuples and the traits for reading them.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The id of an object or a principal. Never used again: a tuple about something that is gone speaks of nothing.
+/// The id of an object or a principal. Ids are never reused, so a tuple about a deleted one has no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Id(pub [u8; 16]);
 
@@ -14,13 +14,12 @@ impl fmt::Debug for Id {
     }
 }
 
-/// What kind of thing an object is. The numbers stand in stored keys and never change their meaning.
+/// The type of an object. The numbers appear in stored keys and must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Kind {
     /// A file or a directory.
     Entry = 1,
-    /// A tenant.
     Tenant = 2,
     /// A group of principals.
     Group = 3,
@@ -29,36 +28,33 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every kind.
     pub const ALL: [Self; 4] = [Self::Entry, Self::Tenant, Self::Group, Self::Namespace];
 
-    /// The kind behind a number.
+    /// Returns the kind with this stored number.
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 }
 
-/// A thing that tuples speak of.
+/// The object of a tuple.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Object {
-    /// What it is.
     pub kind: Kind,
-    /// Which.
     pub id: Id,
 }
 
-/// What a subject is to an object. The numbers stand in stored keys and never change their meaning.
+/// A relation between a subject and an object. The numbers appear in stored keys and must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Relation(pub u8);
 
 impl Relation {
-    /// An entry's directory. Its subject is an object.
+    /// An entry's parent directory. The subject is an object.
     pub const PARENT: Self = Self(1);
-    /// Belongs to a group or a tenant.
+    /// Membership in a group or a tenant.
     pub const MEMBER: Self = Self(2);
-    /// May do all that an editor may, and let others do it.
+    /// Has an editor's rights and may grant access to others.
     pub const OWNER: Self = Self(3);
-    /// May change.
+    /// May read and write.
     pub const EDITOR: Self = Self(4);
     /// May read.
     pub const VIEWER: Self = Self(5);
@@ -71,7 +67,7 @@ impl Relation {
         (Self::VIEWER, "viewer"),
     ];
 
-    /// The relation that people call `name`.
+    /// Looks up a relation by its user-facing name.
     pub fn named(name: &str) -> Option<Self> {
         Self::NAMES.into_iter().find(|(_, its)| *its == name).map(|(relation, _)| relation)
     }
@@ -92,77 +88,69 @@ impl fmt::Debug for Relation {
     }
 }
 
-/// `object#relation`: all who have this relation to the object.
+/// `object#relation`: the set of subjects that have this relation to the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Userset {
-    /// To what.
     pub object: Object,
-    /// Which relation.
     pub relation: Relation,
 }
 
-/// Who has a relation. The order matters: principals come last, so that the few sets among thousands of them are found by one look.
+/// The subject of a tuple. Variant order matters: principals sort last, so one lookup finds the few sets
+/// among thousands of principals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
-    /// Whoever is authenticated.
+    /// Any authenticated caller.
     Everybody,
-    /// All who have a relation to another object: a tenant's members, a group's.
+    /// The members of a userset, such as those of a tenant or group.
     Set(Userset),
-    /// Another object, as an entry's directory is.
+    /// Another object, such as an entry's parent directory.
     Object(Object),
-    /// One who acts.
+    /// A single principal.
     Principal(Id),
 }
 
 /// `object#relation@subject`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tuple {
-    /// What is had.
+    /// The object and the relation.
     pub of: Userset,
-    /// Who has it.
     pub subject: Subject,
 }
 
-/// The condition of a tuple.
+/// The condition under which a tuple is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Grant {
-    /// It holds only before this moment, in ms since 1970.
+    /// Exclusive end of validity, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
 }
 
 impl Grant {
-    /// Whether it holds at `now_ms`.
+    /// Returns true if the grant has not expired at `now_ms`.
     pub fn holds(&self, now_ms: u64) -> bool {
         self.expires_ms.is_none_or(|end| now_ms < end)
     }
 }
 
-/// Which subjects are read.
+/// Selects the subjects to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Which {
-    /// All.
+    /// All subjects.
     All,
-    /// All but principals.
+    /// All subjects except individual principals.
     Sets,
 }
 
-/// Where tuples are read. All reads of one call of this crate must see the same snapshot.
+/// A source of tuples. All reads during one call into this crate must see the same snapshot.
 ///
-/// A page with fewer than `max` tuples is the last one. What has expired may be in it or not.
+/// A page with fewer than `max` tuples is the last one. Pages may or may not include expired tuples.
 pub trait Tuples {
-    /// Why nothing could be read.
+    /// A read failure.
     type Error;
 
-    /// The tuple's condition, where there is such a tuple.
-    ///
-    /// # Errors
-    /// When it can't be read.
+    /// Returns the tuple's grant if the tuple exists.
     fn find(&self, tuple: &Tuple) -> Result<Option<Grant>, Self::Error>;
 
-    /// Puts into `page` the next subjects of `of` after `after`, in their order.
-    ///
-    /// # Errors
-    /// When they can't be read.
+    /// Appends to `page` up to `max` subjects of `of` that sort after `after`, in order.
     fn subjects(
         &self,
         of: &Userset,
@@ -173,12 +161,10 @@ pub trait Tuples {
     ) -> Result<(), Self::Error>;
 }
 
-/// Where tuples are read from their subjects on, too: for what somebody has.
+/// A source of tuples with a reverse index by subject, needed to list a principal's objects.
 pub trait Held: Tuples {
-    /// Puts into `page` what `subject` itself has, by a tuple that names it, after `after` and in the order of sets.
-    ///
-    /// # Errors
-    /// When it can't be read.
+    /// Appends to `page` up to `max` usersets whose tuples name `subject` directly, in order and starting
+    /// after `after`.
     fn held(
         &self,
         subject: &Subject,

@@ -1,4 +1,5 @@
-//! LevelDB's interface for C (`leveldb/c.h`), made safe: every object is freed once, and none outlives what it points into.
+//! Safe wrapper for LevelDB's C API (`leveldb/c.h`). Every object is freed once, and none outlives what it
+//! points into.
 
 #![expect(unsafe_code, reason = "LevelDB is C++, and its interface for C is the only door")]
 
@@ -8,13 +9,14 @@ use std::path::Path;
 use std::ptr;
 use std::sync::Once;
 
-// Links the library. Its own interface for Rust is not used: it takes a row with an empty value for the end.
+// Only links the library. The crate's Rust API is not used because its iterator stops at a row with an empty
+// value.
 use leveldb as _;
 use parking_lot::RwLock;
 
 use super::{LevelDbError, LevelOptions};
 
-/// Objects of LevelDB, known by their address alone.
+/// Declares opaque LevelDB types, which are only used through pointers.
 macro_rules! opaque {
     ($($name:ident)*) => { $(#[repr(C)] struct $name([u8; 0]);)* };
 }
@@ -91,12 +93,13 @@ unsafe extern "C" {
     fn leveldb_writeoptions_create() -> *mut CWrite;
     fn leveldb_writeoptions_destroy(options: *mut CWrite);
 
-    /// `static void EnvPosixTestHelper::SetReadOnlyMMapLimit(int)`, by its name in the C++ ABI of all Unix systems.
+    /// `static void EnvPosixTestHelper::SetReadOnlyMMapLimit(int)`, by its mangled name in the C++ ABI of
+    /// Unix systems.
     #[link_name = "_ZN7leveldb18EnvPosixTestHelper20SetReadOnlyMMapLimitEi"]
     fn set_mmap_limit(files: c_int);
 }
 
-/// An object that is freed by `free`, once.
+/// Owning pointer that calls `free` on drop.
 struct Owned<T> {
     raw: *mut T,
     free: unsafe extern "C" fn(*mut T),
@@ -104,7 +107,7 @@ struct Owned<T> {
 
 impl<T> Drop for Owned<T> {
     fn drop(&mut self) {
-        // SAFETY: `raw` came from the constructor that `free` belongs to, and nobody else frees it.
+        // SAFETY: `raw` came from the constructor that matches `free`, and nothing else frees it.
         unsafe { (self.free)(self.raw) }
     }
 }
@@ -113,12 +116,12 @@ fn bytes_of(data: &[u8]) -> *const c_char {
     data.as_ptr().cast()
 }
 
-/// Takes over a text of LevelDB's.
+/// Copies and frees a string allocated by LevelDB.
 fn taken(text: *mut c_char) -> Option<String> {
     if text.is_null() {
         return None;
     }
-    // SAFETY: what LevelDB gives out as text ends with a zero, was made by `strdup`, and is the caller's to free.
+    // SAFETY: strings returned by LevelDB are NUL-terminated, allocated by `strdup`, and owned by the caller.
     unsafe {
         let copy = CStr::from_ptr(text).to_string_lossy().into_owned();
         leveldb_free(text.cast());
@@ -130,20 +133,20 @@ fn result(error: *mut c_char) -> Result<(), LevelDbError> {
     taken(error).map_or(Ok(()), |text| Err(LevelDbError::of(text)))
 }
 
-/// An open database. Its calls may come from any thread.
+/// An open database. It can be used from any thread.
 pub struct Db {
-    // In the order in which they are freed: the database uses the others until it is closed.
+    // Fields are in drop order: the database uses the others until it is closed.
     db: Owned<CDb>,
     write: Owned<CWrite>,
     _cache: Owned<CCache>,
     _filter: Owned<CFilter>,
-    /// Those who write share it, and whoever flushes has it alone. To LevelDB a flush is a write without rows: it may be done together with one
-    /// that came before, and then everything stays in memory.
+    /// Held shared by writes and exclusively by flushes. LevelDB treats a flush as an empty write and may
+    /// merge it with an earlier write, in which case the memtable is not flushed.
     flushing: RwLock<()>,
 }
 
-// SAFETY: `leveldb::DB` is documented as safe for use by several threads without a lock of theirs, and so are its cache and
-// filter; the write options are never changed.
+// SAFETY: `leveldb::DB`, its cache and its filter are documented as thread-safe without external locking. The
+// write options are never modified.
 unsafe impl Send for Db {}
 // SAFETY: as above.
 unsafe impl Sync for Db {}
@@ -151,13 +154,14 @@ unsafe impl Sync for Db {}
 impl Db {
     pub(super) fn open(dir: &Path, wanted: &LevelOptions) -> Result<Self, LevelDbError> {
         static MMAP: Once = Once::new();
-        // SAFETY: a static function with one number, called before anything else of LevelDB and once. Through mapped files a
-        // bad sector would end the process; read by calls it is an error.
+        // SAFETY: a static function with an integer argument, called once and before any other LevelDB call.
+        // With memory-mapped files a bad sector would kill the process; with read calls it is an error.
         MMAP.call_once(|| unsafe { set_mmap_limit(0) });
         let name = CString::new(dir.as_os_str().as_encoded_bytes())
             .map_err(|_| LevelDbError::of(format!("IO error: {} is no path", dir.display())))?;
-        // SAFETY: constructors without arguments that need care; none gives null, as LevelDB ends the process without memory.
-        // Cache and filter are freed after the database. `name` ends with a zero and outlives the call, as do the options.
+        // SAFETY: the constructors have no preconditions and never return null, because LevelDB aborts when
+        // out of memory. The cache and filter are freed after the database. `name` is NUL-terminated, and it
+        // and the options outlive the call.
         unsafe {
             let cache =
                 Owned { raw: leveldb_cache_create_lru(wanted.cache_bytes), free: leveldb_cache_destroy };
@@ -183,8 +187,8 @@ impl Db {
     }
 
     fn read(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Owned<CRead> {
-        // SAFETY: a constructor, and numbers that it is told; a snapshot is alive for as long as it is borrowed, and every use
-        // of these options ends before that.
+        // SAFETY: a constructor and setters with plain values. The snapshot lives as long as it is borrowed,
+        // and every use of these options ends within that borrow.
         unsafe {
             let options = Owned { raw: leveldb_readoptions_create(), free: leveldb_readoptions_destroy };
             leveldb_readoptions_set_verify_checksums(options.raw, 1);
@@ -196,15 +200,12 @@ impl Db {
         }
     }
 
-    /// The value of a key: now, or as it was when a snapshot was taken.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Returns the value of `key`, either the current one or the one in snapshot `at`.
     pub fn value(&self, key: &[u8], at: Option<&Snapshot<'_>>) -> Result<Option<Vec<u8>>, LevelDbError> {
         let options = self.read(at, true);
         let (mut len, mut error) = (0, ptr::null_mut());
-        // SAFETY: the database is open, the key is read during the call only. What comes back is null, or `len` bytes that are
-        // the caller's to free; `malloc(0)` gives an address too.
+        // SAFETY: the database is open, and the key is only read during the call. The result is null or `len`
+        // bytes that the caller must free. `malloc(0)` also returns a non-null pointer.
         unsafe {
             let value = leveldb_get(self.db.raw, options.raw, bytes_of(key), key.len(), &mut len, &mut error);
             let found = (!value.is_null()).then(|| {
@@ -216,15 +217,17 @@ impl Db {
         }
     }
 
-    /// Writes all of `changes` at once; `None` deletes. A crash may take that back, with all that came after it.
+    /// Writes `changes` atomically; `None` deletes the key. A crash may lose this write together with all
+    /// later ones.
     ///
     /// # Errors
-    /// Damage, I/O. Whether it is done is not known then.
+    /// After corruption or an I/O error, the write may or may not have been applied.
     pub fn change<'c>(
         &self,
         changes: impl Iterator<Item = (&'c [u8], Option<&'c [u8]>)>,
     ) -> Result<(), LevelDbError> {
-        // SAFETY: the batch copies each key and value during the call; the database is open and copies the batch.
+        // SAFETY: the batch copies each key and value during the call; the database is open and copies the
+        // batch.
         unsafe {
             let batch = Owned { raw: leveldb_writebatch_create(), free: leveldb_writebatch_destroy };
             for (key, value) in changes {
@@ -246,46 +249,45 @@ impl Db {
         }
     }
 
-    /// Makes all that was written durable: what is in memory goes into a table, synced with all that leads to it. Waits for merges
-    /// that are under way.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Makes all writes durable by flushing the memtable to a table file and syncing it and the metadata that
+    /// refers to it. Waits for running compactions.
     pub fn flush(&self) -> Result<(), LevelDbError> {
-        // What is merged is the range of the empty key, which nobody has; but first of all memory goes to a table.
+        // Compacting the range of the unused empty key does no real work, but flushes the memtable first.
         let none = bytes_of(b"");
         let alone = self.flushing.write();
         // SAFETY: the database is open; the range is read during the call.
         unsafe { leveldb_compact_range(self.db.raw, none, 0, none, 0) };
         drop(alone);
-        // That tells nobody how it went. But after a failure no write is taken any more, not even an empty one.
+        // The compaction call returns no status. After a failure LevelDB rejects every write, even an empty
+        // one.
         self.change(std::iter::empty())
     }
 
-    /// A number that the database tells about itself; 0 where it has none of that name.
+    /// Returns a numeric database property, or 0 if there is none of that name.
     pub(super) fn number(&self, name: &CStr) -> u64 {
-        // SAFETY: the database is open, and the name ends with a zero.
+        // SAFETY: the database is open, and the name is NUL-terminated.
         let text = taken(unsafe { leveldb_property_value(self.db.raw, name.as_ptr()) });
         text.and_then(|text| text.trim().parse().ok()).unwrap_or_default()
     }
 
-    /// Notes the moment.
+    /// Takes a snapshot of the current state.
     pub fn snapshot(&self) -> Snapshot<'_> {
-        // SAFETY: the database is open, and the borrow keeps it so until the snapshot is released.
+        // SAFETY: the database is open, and the borrow keeps it open until the snapshot is released.
         Snapshot { raw: unsafe { leveldb_create_snapshot(self.db.raw) }, db: self }
     }
 
-    /// A place among the rows as they are now, or were when a snapshot was taken. It stands nowhere at first.
+    /// Creates a cursor over the current rows or those of snapshot `at`. The cursor is initially
+    /// unpositioned.
     pub fn cursor(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Cursor<'_> {
         let options = self.read(at, fill_cache);
-        // SAFETY: the database is open, and the borrow keeps it so until the cursor is freed. A cursor notes at once which moment
-        // it shows and holds on to the files of it: it needs the snapshot no longer.
+        // SAFETY: the database is open, and the borrow keeps it open until the cursor is freed. An iterator
+        // records its sequence number and pins its files on creation, so it may outlive the snapshot.
         let raw = unsafe { leveldb_create_iterator(self.db.raw, options.raw) };
         Cursor { rows: Owned { raw, free: leveldb_iter_destroy }, _db: PhantomData }
     }
 }
 
-/// The rows of one moment.
+/// A consistent point-in-time view of the database.
 pub struct Snapshot<'d> {
     raw: *const CSnapshot,
     db: &'d Db,
@@ -293,12 +295,12 @@ pub struct Snapshot<'d> {
 
 impl Drop for Snapshot<'_> {
     fn drop(&mut self) {
-        // SAFETY: made by this database, which is still open, and released once.
+        // SAFETY: the snapshot belongs to this database, which is still open, and is released only once.
         unsafe { leveldb_release_snapshot(self.db.db.raw, self.raw) }
     }
 }
 
-/// A place among the rows of one moment.
+/// An iterator over a point-in-time view of the database.
 pub struct Cursor<'d> {
     rows: Owned<CIterator>,
     _db: PhantomData<&'d Db>,
@@ -310,15 +312,15 @@ impl Cursor<'_> {
         unsafe { leveldb_iter_valid(self.rows.raw) != 0 }
     }
 
-    /// The row it stands at. It is the cursor's until that moves.
+    /// Returns the current row, which stays valid until the cursor moves.
     pub fn row(&self) -> Option<(&[u8], &[u8])> {
         if !self.is_at_row() {
             return None;
         }
         let part = |of: unsafe extern "C" fn(*const CIterator, *mut usize) -> *const c_char| {
             let mut len = 0;
-            // SAFETY: the cursor stands at a row, whose key and value stay where they are until it moves, for which it has to be
-            // borrowed alone. No part of a row is null, empty ones included.
+            // SAFETY: the cursor is at a row. Its key and value stay valid until the cursor moves, which
+            // requires an exclusive borrow. Neither pointer is null, even for an empty slice.
             unsafe {
                 let start = of(self.rows.raw, &mut len);
                 std::slice::from_raw_parts(start.cast::<u8>(), len)
@@ -327,13 +329,13 @@ impl Cursor<'_> {
         Some((part(leveldb_iter_key), part(leveldb_iter_value)))
     }
 
-    /// To the first row from `key` on.
+    /// Moves to the first row at or after `key`.
     pub fn seek(&mut self, key: &[u8]) {
-        // SAFETY: the key is read during the call.
+        // SAFETY: the key is only read during the call.
         unsafe { leveldb_iter_seek(self.rows.raw, bytes_of(key), key.len()) }
     }
 
-    /// To the last row before `key`.
+    /// Moves to the last row before `key`.
     pub fn seek_before(&mut self, key: &[u8]) {
         self.seek(key);
         match self.is_at_row() {
@@ -343,27 +345,24 @@ impl Cursor<'_> {
         }
     }
 
-    /// To the next row.
+    /// Moves to the next row.
     pub fn next(&mut self) {
         if self.is_at_row() {
-            // SAFETY: it stands at a row, as this asks for.
+            // SAFETY: the cursor is at a row, as the call requires.
             unsafe { leveldb_iter_next(self.rows.raw) }
         }
     }
 
-    /// To the row before.
+    /// Moves to the previous row.
     pub fn previous(&mut self) {
         if self.is_at_row() {
-            // SAFETY: it stands at a row, as this asks for.
+            // SAFETY: the cursor is at a row, as the call requires.
             unsafe { leveldb_iter_prev(self.rows.raw) }
         }
     }
 
-    /// Whether all rows on the way could be read. Where one can't the cursor goes on behind it: whoever uses what it gave has to
-    /// ask this afterwards.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Returns an error if the cursor has passed rows that it could not read. The cursor skips such rows
+    /// silently, so callers must check this after iterating.
     pub fn status(&self) -> Result<(), LevelDbError> {
         let mut error = ptr::null_mut();
         // SAFETY: the cursor is alive.

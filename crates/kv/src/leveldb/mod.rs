@@ -1,10 +1,10 @@
-//! LevelDB, without its log.
+//! LevelDB engine that does not rely on LevelDB's write-ahead log.
 //!
-//! Its log can't be relied on after a power failure: a part that did not reach the disk is passed over as if it had been empty, a
-//! log whose rows are not in a table yet is not synced when the next one is, and in both cases later writes are there without
-//! earlier ones (google/leveldb issues 193, 203, 251). Its tables have no such gaps: each holds all that was written up to a moment,
-//! and is named in the manifest only once it is synced. So the tables alone count. What is to last is put into one, and logs that
-//! are found at the start are removed.
+//! The log is unreliable after a power failure. Recovery skips a part that did not reach the disk as if it
+//! were empty, and a log whose rows are not yet in a table is not synced when the next log is. In both cases
+//! later writes survive while earlier ones are lost (google/leveldb issues 193, 203, 251). Table files have
+//! no such gaps: each holds all writes up to some point, and the manifest lists it only after it is synced.
+//! Durable writes are therefore flushed to a table, and logs found at startup are deleted.
 
 mod ffi;
 
@@ -15,27 +15,28 @@ use std::path::{Path, PathBuf};
 pub use self::ffi::{Cursor, Db, Snapshot};
 use crate::{Batch, Engine, KvError, Row};
 
-/// How much of the machine a database may take.
+/// Resource limits of a database.
 #[derive(Debug, Clone, Copy)]
 pub struct LevelOptions {
-    /// Bytes of the cache of blocks.
+    /// Size of the block cache.
     pub cache_bytes: usize,
-    /// Bytes of a memtable. There are two at most: one is written to while the other goes to disk.
+    /// Size of one memtable. There are at most two: one takes writes while the other is flushed.
     pub memtable_bytes: usize,
-    /// Bytes of a table.
+    /// Size of one table file.
     pub table_bytes: usize,
-    /// Tables that are kept open. Each has its filter and its index in memory, 2 bytes or so for a row.
+    /// Maximum number of open table files. Each keeps its filter and index in memory, about 2 bytes per row.
     pub open_files_max: i32,
 }
 
 impl LevelOptions {
-    /// For a server with little memory: at 256 tables of 2 MiB some 25 MiB, beside the cache and the memtables.
+    /// Options for a server with little memory. 256 tables of 2 MiB need about 25 MiB, plus the cache and the
+    /// memtables.
     fn small(cache_bytes: usize) -> Self {
         Self { cache_bytes, memtable_bytes: 2 << 20, table_bytes: 2 << 20, open_files_max: 256 }
     }
 }
 
-/// What LevelDB says.
+/// An error reported by LevelDB.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct LevelDbError {
@@ -47,7 +48,7 @@ impl LevelDbError {
         Self { text }
     }
 
-    /// Whether its files are not what was written: damaged, or not there.
+    /// Returns true if the database's files are corrupt or missing, as opposed to an I/O error.
     pub fn is_damage(&self) -> bool {
         !self.text.starts_with("IO error")
     }
@@ -59,37 +60,28 @@ impl From<LevelDbError> for KvError {
     }
 }
 
-/// LevelDB in a directory of its own, which may be removed as a whole.
+/// A LevelDB database. It owns its directory, which can be deleted as a unit.
 pub struct LevelDb {
     db: Db,
-    /// Where it is only looked at: links to the tables of another.
+    /// In read-only mode, the temporary directory with symlinks to the original's tables.
     aside: Option<tempfile::TempDir>,
 }
 
 const DELETED_AT_ONCE: usize = 4_096;
 
 impl LevelDb {
-    /// Opens the one in `dir`, or makes it. `cache_bytes`: for blocks alone.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Opens or creates the database in `dir`. `cache_bytes` covers data blocks only.
     pub fn open(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
         Self::open_with(dir, &LevelOptions::small(cache_bytes))
     }
 
-    /// The same, for a server that has something to spare.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Opens or creates the database in `dir` with explicit resource limits.
     pub fn open_with(dir: &Path, options: &LevelOptions) -> Result<Self, KvError> {
         remove_logs(dir).map_err(io_error)?;
         Ok(Self { db: Db::open(dir, options)?, aside: None })
     }
 
-    /// Opens the one in `dir`, which must be there, to look at it: nothing is written there.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Opens the existing database in `dir` without writing to that directory.
     pub fn open_to_read(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
         let aside = beside(dir).map_err(io_error)?;
         let mut opened = Self::open(aside.path(), cache_bytes)?;
@@ -97,18 +89,15 @@ impl LevelDb {
         Ok(opened)
     }
 
-    /// Makes all that was written durable, and puts a copy of it into `to`, which must not be there. Tables never change: where that
-    /// can be they are the same files. What was copied is not synced yet.
-    ///
-    /// # Errors
-    /// Damage, I/O.
+    /// Makes all writes durable and copies the database to `to`, which must not exist. Tables are immutable,
+    /// so they are hard-linked where possible. The copy is not synced.
     pub fn checkpoint(&self, dir: &Path, to: &Path) -> Result<(), KvError> {
         self.db.flush()?;
         for last in [false, false, false, true] {
             copy_open(dir, to).map_err(io_error)?;
-            // Says whether all tables are there.
+            // Opening the copy verifies that all tables are present.
             match Db::open(to, &LevelOptions::small(1 << 20)) {
-                // One came and went in a merge while the others were copied.
+                // A compaction created and removed a table during the copy.
                 Err(error) if error.is_damage() && !last => std::fs::remove_dir_all(to).map_err(io_error)?,
                 Err(error) => return Err(error.into()),
                 Ok(_) => return Ok(()),
@@ -130,7 +119,7 @@ impl Deref for LevelDb {
     }
 }
 
-/// Copies the tables of an open database, and what says which of them count.
+/// Copies the tables of an open database and the manifest that lists them.
 fn copy_open(dir: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
     let tables = || {
@@ -146,7 +135,7 @@ fn copy_open(dir: &Path, to: &Path) -> io::Result<()> {
         }
         Ok::<_, io::Error>(())
     };
-    // A table that the manifest names is there before that, or after it.
+    // Link tables both before and after copying the manifest, to catch every table that it lists.
     tables()?;
     let current = std::fs::read_to_string(dir.join("CURRENT"))?;
     std::fs::copy(dir.join(current.trim_end()), to.join(current.trim_end()))?;
@@ -169,7 +158,8 @@ fn remove_logs(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// LevelDB can't but write where it opens something. So it gets a directory of its own, with links to the tables.
+/// Creates a temporary directory with symlinks to the tables, because LevelDB always writes to the directory
+/// that it opens.
 fn beside(dir: &Path) -> io::Result<tempfile::TempDir> {
     let aside = tempfile::tempdir()?;
     let dir = dir.canonicalize()?;
@@ -191,7 +181,7 @@ fn beside(dir: &Path) -> io::Result<tempfile::TempDir> {
 impl Drop for LevelDb {
     fn drop(&mut self) {
         if self.aside.is_none() {
-            // A clean end keeps everything. Without that it is as after a crash.
+            // Flush so that a clean shutdown loses nothing. If this fails, the effect is that of a crash.
             let _ = self.db.flush();
         }
     }
@@ -213,7 +203,7 @@ impl Engine for LevelDb {
             found.push((key.to_vec(), value.to_vec()));
             rows.next();
         }
-        // Also where it ended for another reason: rows may be missing before the last one.
+        // Check even if the loop ended normally: the cursor may have skipped unreadable rows.
         rows.status()?;
         Ok(found)
     }

@@ -1,4 +1,4 @@
-//! What the model of Haystore gives to whom.
+//! Tests of the access that Haystore's model grants.
 
 use super::memory::Memory;
 use super::{id, object, set, tuple};
@@ -22,12 +22,12 @@ fn person(number: u8) -> Subject {
     Subject::Principal(id(number))
 }
 
-/// Entry 1 is the root; each of the others is in the one before it.
+/// Builds a chain of nested directories, with entry 1 as the root.
 fn folders(to: u8) -> impl Iterator<Item = (Tuple, Grant)> {
     (2..=to).map(|n| tuple(entry(n), Relation::PARENT, Subject::Object(entry(n - 1))))
 }
 
-/// What `who` has of an entry, as of `now_ms`.
+/// Returns the relations that `who` has to an entry at `now_ms`.
 fn has_at(memory: &Memory, who: u8, of: Object, now_ms: u64) -> Vec<Relation> {
     let model = haystore().unwrap();
     let permissions = Permissions { model: &model, tuples: memory, now_ms, limits: LIMITS };
@@ -76,7 +76,7 @@ fn groups_are_in_groups_and_tenants_have_members() {
         tuple(entry(1), Relation::EDITOR, members(Kind::Tenant, 1)),
         of_group(1, members(Kind::Group, 2)),
         of_group(2, members(Kind::Group, 3)),
-        // Round and round.
+        // This closes a cycle of groups.
         of_group(3, members(Kind::Group, 1)),
         of_group(3, person(1)),
         tuple(object(Kind::Tenant, 1), Relation::MEMBER, person(2)),

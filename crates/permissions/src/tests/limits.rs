@@ -1,4 +1,4 @@
-//! Where a limit is reached nobody gets anything, least of all by an exclusion that was not looked through.
+//! Tests that reaching a limit never grants access, in particular through a partly evaluated exclusion.
 
 use super::memory::Memory;
 use super::{id, object, set, tuple};
@@ -9,7 +9,7 @@ use crate::tuple::{Grant, Kind, Relation, Subject, Tuple};
 const WIDE: Limits = Limits { depth: 100, breadth: 1_000, reads: 100_000 };
 const BLOCKED: Relation = Relation(7);
 
-/// Members of a group, and viewers who are not blocked.
+/// A model with group members, and with viewers minus blocked principals.
 fn model() -> Model {
     let members = Taken::Sets(Kind::Group, Relation::MEMBER);
     let define = |kind, relation, rewrite| Definition {
@@ -38,7 +38,8 @@ fn view(memory: &Memory, who: u8, limits: Limits) -> Decision {
     permissions.check(id(who), &set(object(Kind::Entry, 1), Relation::VIEWER)).unwrap()
 }
 
-/// Principal 1 may view entry 1, but is blocked through `depth` groups and the last of `breadth` others.
+/// Principal 1 is a viewer of entry 1, but is blocked through `depth` nested groups that come after `breadth`
+/// other groups.
 fn blocked(depth: u8, breadth: u8) -> Memory {
     let entry = object(Kind::Entry, 1);
     let first = |number| Subject::Set(set(object(Kind::Group, number), Relation::MEMBER));
@@ -74,25 +75,25 @@ fn groups_deeper_or_more_than_the_limits_give_nothing() {
     let entry = object(Kind::Entry, 1);
     let members = |number| Subject::Set(set(object(Kind::Group, number), Relation::MEMBER));
     let person = |group| tuple(object(Kind::Group, group), Relation::MEMBER, Subject::Principal(id(1)));
-    // The entry, then groups 1 to 10 in one another.
+    // Groups 1 to 10 are nested below the entry.
     let deep: Memory = (1..10)
         .map(|n| group_in(n, n + 1))
         .chain([tuple(entry, Relation::VIEWER, members(1)), person(10)])
         .collect();
     assert_eq!(view(&deep, 1, Limits { depth: 10, ..WIDE }), Decision::Allowed);
     assert_eq!(view(&deep, 1, Limits { depth: 9, ..WIDE }), Decision::Undecided);
-    // Groups 1 to 10 beside one another.
+    // Groups 1 to 10 are all direct viewers.
     let broad: Memory =
         (1..=10).map(|n| tuple(entry, Relation::VIEWER, members(n))).chain([person(10)]).collect();
     assert_eq!(view(&broad, 1, Limits { breadth: 10, ..WIDE }), Decision::Allowed);
     assert_eq!(view(&broad, 1, Limits { breadth: 9, ..WIDE }), Decision::Undecided);
-    // Somebody who is nowhere is told apart from somebody who was not found.
+    // A principal in no group is `Denied`, not `Undecided`.
     assert_eq!(view(&broad, 2, WIDE), Decision::Denied);
 }
 
 #[test]
 fn groups_that_all_hold_one_another_cost_no_more_than_their_tuples() {
-    // As many ways as permutations: whoever followed each would never come back.
+    // The number of paths is factorial, so a search that followed each one would never finish.
     let all = (0..40).flat_map(|outer| (0..40).map(move |inner| group_in(outer, inner)));
     let entry = tuple(
         object(Kind::Entry, 1),

@@ -1,4 +1,4 @@
-//! Tuples in memory, in both orders.
+//! In-memory tuple store, indexed by object and by subject.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use crate::tuple::{Grant, Held, Id, Kind, Object, Relation, Subject, Tuple, Tupl
 pub struct Memory {
     forward: BTreeMap<Tuple, Grant>,
     reverse: BTreeSet<(Subject, Userset)>,
-    /// Calls.
+    /// Number of lookups so far.
     pub looks: Cell<u32>,
 }
 

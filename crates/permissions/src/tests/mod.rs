@@ -21,7 +21,7 @@ fn set(object: Object, relation: Relation) -> Userset {
     Userset { object, relation }
 }
 
-/// `object#relation@subject`, for ever.
+/// Returns `object#relation@subject` with no expiry.
 fn tuple(object: Object, relation: Relation, subject: Subject) -> (Tuple, Grant) {
     (Tuple { of: set(object, relation), subject }, Grant::default())
 }

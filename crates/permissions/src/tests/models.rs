@@ -1,4 +1,4 @@
-//! Which definitions make a model.
+//! Tests of model validation.
 
 use crate::model::{Definition, Model, ModelError, Rewrite, Taken, haystore};
 use crate::tuple::{Kind, Relation, Subject};
@@ -34,13 +34,13 @@ fn nobody_can_be_in_a_set_exactly_if_he_is_not() {
     let refused = ModelError::ExcludesItself(Kind::Group, A);
     let itself = group(A, &[], without(Rewrite::Direct, Rewrite::Computed(A)));
     assert_eq!(Model::new(vec![itself]).unwrap_err(), refused);
-    // By another relation, whose tuples may name the first.
+    // The cycle passes through another relation whose tuples may name the first.
     let excluding = group(A, &[], without(Rewrite::Direct, Rewrite::Computed(B)));
     let by_set = group(B, &[Taken::Sets(Kind::Group, A)], Rewrite::Direct);
     assert_eq!(Model::new(vec![excluding.clone(), by_set]).unwrap_err(), refused);
     let by_object = group(B, &[Taken::Objects(Kind::Group)], Rewrite::Through { by: B, relation: A });
     assert_eq!(Model::new(vec![excluding.clone(), by_object]).unwrap_err(), refused);
-    // What stands before the exclusion may go round.
+    // A cycle on the left side of an exclusion is allowed.
     let inherited = without(Rewrite::Through { by: B, relation: A }, Rewrite::Computed(B));
     let parent = group(B, &[Taken::Objects(Kind::Group)], Rewrite::Direct);
     assert!(Model::new(vec![group(A, &[], inherited), parent]).is_ok());

@@ -1,4 +1,5 @@
-//! Random models and tuples: the same answers as the plain reference. `HAY_SEEDS=N` so many, from `HAY_FIRST_SEED` on.
+//! Compares the engine with the reference implementation on random models and tuples. `HAY_SEEDS` sets the
+//! number of seeds, and `HAY_FIRST_SEED` the first.
 
 use super::memory::Memory;
 use super::reference::{STRANGER, Table, World};
@@ -7,14 +8,14 @@ use crate::check::{Decision, Limits, Permissions};
 use crate::model::{Definition, Model, Rewrite, Taken};
 use crate::tuple::{Grant, Kind, Object, Relation, Subject, Tuple, Userset};
 
-/// In `make test`: about three seconds.
+/// Takes about three seconds in `make test`.
 const SEEDS: u64 = 60_000;
 const NOW_MS: u64 = 1_000;
 const PRINCIPALS: u8 = 4;
 const RELATIONS: u8 = 4;
 const NO_LIMITS: Limits = Limits { depth: 10_000, breadth: 10_000, reads: 1_000_000 };
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -35,7 +36,7 @@ impl Dice {
     }
 
     fn kind(&mut self) -> Kind {
-        // Fewer kinds make more that hangs together.
+        // Fewer kinds give a more connected graph.
         *self.of(&[Kind::Entry, Kind::Entry, Kind::Group, Kind::Group, Kind::Tenant])
     }
 
@@ -75,7 +76,7 @@ impl Dice {
         takes
     }
 
-    /// A model that is accepted, and how many were not before.
+    /// Returns a valid model and the number of invalid ones generated before it.
     fn model(&mut self) -> (Model, u32) {
         let mut refused = 0;
         loop {
@@ -99,7 +100,7 @@ impl Dice {
             let all: Vec<Object> = objects.iter().copied().filter(|o| o.kind == kind).collect();
             *dice.of(&all)
         };
-        // Some that the relation does not take: they must not count.
+        // Include some subjects that the relation does not accept. They must be ignored.
         let taken = match definition.takes.as_slice() {
             [] => Taken::Principals,
             some if some.contains(&Taken::Principals) && self.one_in(2) => Taken::Principals,
@@ -122,7 +123,7 @@ impl Dice {
     }
 }
 
-/// What was seen, to show that the cases were worth something.
+/// Coverage counters, which show that the random cases are not trivial.
 #[derive(Default, Debug)]
 struct Seen {
     allowed: u64,
@@ -167,7 +168,7 @@ fn one_case(seed: u64, seen: &mut Seen) {
     for kind in [Kind::Entry, Kind::Group, Kind::Tenant] {
         objects.extend((0..1 + dice.below(3)).map(|number| object(kind, number)));
     }
-    // One tuple for each name: what stands twice has the later condition.
+    // Keep tuples unique: a duplicate replaces the earlier grant.
     let mut tuples: Vec<(Tuple, Grant)> = Vec::new();
     for _ in 0..4 + dice.below(20) {
         let (tuple, grant) = dice.tuple(&model, &objects);
@@ -216,7 +217,7 @@ fn checks(
     }
 }
 
-/// Under any limits what is said for certain is so.
+/// Checks that definite decisions are correct under any limits.
 fn under_limits(
     seed: u64,
     permissions: &Permissions<'_, Memory>,

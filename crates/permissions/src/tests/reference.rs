@@ -1,16 +1,18 @@
-//! What relations mean, written down as plainly as it goes: the whole table of who has what, recomputed until nothing changes.
+//! Naive reference implementation. It recomputes the full membership table until nothing changes.
 //!
-//! Exclusion is by alternating fixpoints (van Gelder 1989): with too much excluded, then with too little, until both agree. That knows
-//! nothing of the order in which `Model` wants relations to be settled, and shows that there is one answer wherever a model is accepted.
+//! Exclusions use alternating fixpoints (van Gelder 1989): the table is over- and underestimated in turn
+//! until both estimates agree. This does not depend on the evaluation order that `Model` assumes, and so
+//! shows that every accepted model has a unique answer.
 
 use crate::model::{Model, Rewrite};
 use crate::tuple::{Grant, Object, Relation, Subject, Tuple, Userset};
 
-/// Principals have the ids 0 to 6; the highest bit stands for all others.
+/// A bit set of principals. Bits 0 to 6 are the principals with those ids, and the highest bit represents all
+/// others.
 pub type Who = u8;
 pub const STRANGER: Who = 0x80;
 
-/// Ids of objects and numbers of relations are below this.
+/// Exclusive upper bound of object ids and relation numbers.
 const NUMBERS: usize = 8;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +33,7 @@ impl Table {
 pub struct World<'w> {
     pub model: &'w Model,
     pub objects: &'w [Object],
-    /// Those that hold now.
+    /// The unexpired tuples that the model accepts.
     pub tuples: Vec<Tuple>,
 }
 
@@ -43,7 +45,7 @@ impl<'w> World<'w> {
         Self { model, objects, tuples: good.map(|(tuple, _)| *tuple).collect() }
     }
 
-    /// Who has what.
+    /// Computes the members of every userset.
     pub fn table(&self) -> Table {
         let mut too_little = Table([0; 4 * NUMBERS * NUMBERS]);
         loop {
@@ -57,7 +59,7 @@ impl<'w> World<'w> {
         }
     }
 
-    /// The least table that holds all that follows, where exclusions go by `other`.
+    /// Computes the least fixpoint, evaluating excluded operands against `other`.
     fn least(&self, other: &Table) -> Table {
         let mut table = Table([0; 4 * NUMBERS * NUMBERS]);
         loop {
