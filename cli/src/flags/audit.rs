@@ -1,4 +1,4 @@
-//! Flags of the commands about the audit log.
+//! Flags of `hay audit`.
 
 use clap::{Args, Subcommand};
 use hay_common::audit::Head;
@@ -7,34 +7,36 @@ use hay_common::units::parse_moment;
 /// `hay audit …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum AuditCommand {
-    /// What was done and what was refused, the oldest first
+    /// List audit records of actions and denials, oldest first
     #[command(after_help = "\
 Examples:
   hay audit list --since 2026-01-31
   hay audit list --tenant acme --path lap
   hay audit list --tenant cluster --json | jq 'select(.outcome != \"done\")'
 
-An administrator sees all, others what concerns their own tenant. First come the cluster's own records, then tenant by tenant what was done and
-what was refused. With --json each record is a line. What was refused comes up to a minute later, with how often.
+Administrators see all records; other callers see their own tenant's. Cluster records come first,
+followed by each tenant's actions and denials. Denials appear up to a minute late, with a count. With
+--json, each record is one line.
 
-A line says when, in whose tree, who, what was done to what, and how it ended. Tenants, users and keys stand there by their ids, which `hay tenant list`,
-`hay user list` and `hay key list` show.")]
+Each line shows the time, tenant, caller, action, object and outcome. Tenants, users and keys appear as
+ids; look them up with `hay tenant list`, `hay user list` and `hay key list`.")]
     List(AuditListArgs),
-    /// Find out whether records were changed, removed, reordered or cut off
+    /// Check that no records were modified, removed, reordered or truncated
     #[command(after_help = "\
 Examples:
   hay audit verify
   hay audit verify --tenant acme \\
       --head 7:97c2009747bdd0884bbc0e1affff88b6c10508c1ca3489ea41a9891a93142c7c
 
-Each record is linked to the one before it. Whoever can write into the filers' disks can still write all records anew from some point on, or cut
-off the last ones. So filers write into their own logs every ten minutes where the audit logs end (`the audit log ends here`, with `head`): keep these
-elsewhere, and name some here. The exit code is 1 where something is wrong.")]
+Records form hash chains. An attacker who can write to the filers' disks could still rewrite or truncate
+the end of a chain. To detect that, filers write the chain heads to their server logs every ten minutes
+(`the audit log ends here`, field `head`). Store those logs elsewhere and pass heads from them with
+--head. The exit code is 1 if verification fails.")]
     Verify {
-        /// Only that of this tenant; `cluster`: of the cluster itself
+        /// Verify only this tenant's log, or `cluster` for the cluster's own
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
-        /// An end that was noted: it has to be in the log, with all before it as it was. Several times for several
+        /// A saved chain head that must be in the log, with all earlier records unchanged; can be repeated
         #[arg(long = "head", value_name = "NUMBER:HASH")]
         heads: Vec<Head>,
     },
@@ -43,19 +45,19 @@ elsewhere, and name some here. The exit code is 1 where something is wrong.")]
 /// `hay audit list`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AuditListArgs {
-    /// Only of this tenant; `cluster`: of the cluster itself
+    /// List only this tenant's records, or `cluster` for the cluster's own
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
-    /// Only what this principal did, by its id
+    /// List only actions by this principal id
     #[arg(long, value_name = "ID")]
     pub principal: Option<String>,
-    /// Only from then on, as in 2026-01-31 or 2026-01-31T08:15:30Z
+    /// Start of the time range, e.g. 2026-01-31 or 2026-01-31T08:15:30Z
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub since: Option<u64>,
-    /// Only up to then
+    /// End of the time range
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub until: Option<u64>,
-    /// Only what was done to something whose path or name begins so
+    /// List only records whose path or object name starts with this prefix
     #[arg(long, value_name = "PREFIX")]
     pub path: Option<String>,
 }

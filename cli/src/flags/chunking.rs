@@ -1,4 +1,4 @@
-//! Flags of the commands about how files are cut into chunks.
+//! Flags of `hay chunking`.
 
 use clap::Subcommand;
 use hay_common::chunking::Chunking;
@@ -6,7 +6,7 @@ use hay_common::chunking::Chunking;
 /// `hay chunking …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ChunkingCommand {
-    /// Say how files are cut that come to a directory, or to a whole tree
+    /// Set the chunking policy of a directory or an entire tree
     #[command(after_help = "\
 Examples:
   hay chunking set /backups content
@@ -14,35 +14,36 @@ Examples:
   hay chunking set /tenant:acme/videos fixed
   hay chunking set /tenant:acme/videos inherit
 
-  fixed     into chunks of 8 MiB. Best for files that are written once
-  content   where the content says so: of a file that is stored again with
-            changes only the chunks around them are new. For dumps, archives, disk images
+  fixed     8 MiB chunks. Best for files that are written once
+  content   content-defined chunks: a modified file stores only the chunks
+            around its changes. Best for dumps, archives and disk images
 
-The directory has to be there. The nearest directory counts, and what is said goes with it to another name. What is there stays as it is: store it once more to have it cut anew. For
-administrators; docs/uploads.md says what it costs.")]
+The directory must exist. The nearest directory with a policy applies, and a policy follows its directory
+when it is renamed. Existing files are unchanged; upload them again to rechunk them. Administrators only.
+See docs/uploads.md for the costs.")]
     Set {
-        /// The directory; / is the whole tree
+        /// Directory, or / for the entire tree
         path: String,
-        /// How files are cut there; `inherit`: as in the directory above
+        /// Chunking mode; `inherit` uses the parent directory's policy
         #[arg(value_parser = parse_mode, value_name = "fixed|content|inherit")]
         chunking: Mode,
     },
-    /// Show how files are cut that come to a path
+    /// Show the chunking policy that applies to a path
     #[command(after_help = "\
 Examples:
   hay chunking show
   hay chunking show /backups/today.tar
   hay chunking show /tenant:acme/ --json
 
-`hay stat --chunks PATH` shows the chunks of a file.")]
+`hay stat --chunks PATH` lists the chunks of a file.")]
     Show {
-        /// A file or directory; the whole tree unless you say
+        /// File or directory
         #[arg(default_value = "/")]
         path: String,
     },
 }
 
-/// What is said of a directory; `None`: nothing any more.
+/// A directory's chunking policy. `None` removes the policy, so the parent's applies.
 pub type Mode = Option<Chunking>;
 
 fn parse_mode(text: &str) -> Result<Mode, String> {

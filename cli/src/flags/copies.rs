@@ -1,4 +1,4 @@
-//! Flags of the commands that have the server make files of others.
+//! Flags of the server-side copy commands, `hay cp` and `hay concat`.
 
 use std::num::NonZeroUsize;
 
@@ -9,24 +9,25 @@ use clap::Args;
 #[command(after_help = "\
 Examples:
   hay cp /docs/plan.txt /docs/plan-2.txt
-  hay cp /docs/plan.txt /archive/           into a directory, under its own name
-  hay cp -r /photos /backup/photos          what is in /photos lands in /backup/photos
+  hay cp /docs/plan.txt /archive/           into a directory, keeping the name
+  hay cp -r /photos /backup/photos          the contents of /photos
   hay cp /tenant:acme/open/list.csv /list.csv
 
-The server copies, and nothing comes to this machine. In one tree no byte is read or written, however large a file is. A copy of what another tenant has shared
-by a reference goes when that is withdrawn.
+The copy is made on the server; nothing is downloaded. Within one tree, no file data is read or written,
+whatever the size. A copy of a file imported from a revocable share becomes unreadable when that share is
+revoked.
 
-With -r links and shared namespaces are skipped and counted; empty directories are kept. What can't be copied is named as an error; the others are, and the exit
-code is 6.")]
+With -r, links and shared namespaces are skipped and counted, and empty directories are kept. If some
+files fail, they are reported, the rest are copied, and the exit code is 6.")]
 pub struct CpArgs {
-    /// The stored file, or with -r the stored directory
+    /// Source file, or with -r a source directory
     pub from: String,
-    /// The path of the copy, or the directory that it goes into
+    /// Destination path, or a directory to copy into
     pub to: String,
-    /// Copy what is in the directory FROM, with all below it
+    /// Copy the contents of directory FROM recursively
     #[arg(short, long)]
     pub recursive: bool,
-    /// Files that are copied at once
+    /// Number of files to copy concurrently
     #[arg(short, long, default_value = "8", value_name = "N")]
     pub jobs: NonZeroUsize,
 }
@@ -36,13 +37,14 @@ pub struct CpArgs {
 #[command(after_help = "\
 Examples:
   hay concat /logs/2026-01.log /logs/2026-01-01.log /logs/2026-01-02.log
-  hay concat /all.csv /all.csv /new.csv      appends a file to another
+  hay concat /all.csv /all.csv /new.csv      append one file to another
 
-The server makes the file, in one step, and nothing comes to this machine. The parts stay. What stood at TARGET is replaced.")]
+The server creates the file atomically; nothing is downloaded. The parts are kept. An existing file at
+TARGET is replaced.")]
 pub struct ConcatArgs {
-    /// The path of the new file
+    /// Path of the new file
     pub target: String,
-    /// The stored files that it is made of, in this order
+    /// Stored files to concatenate, in order
     #[arg(required = true)]
     pub parts: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Flags of the commands about how contents are kept at rest.
+//! Flags of `hay encryption`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use hay_common::encryption::Encryption;
 /// `hay encryption …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum EncryptionCommand {
-    /// Say how contents are kept that come to a directory, or to a whole tree
+    /// Set the encryption policy of a directory or an entire tree
     #[command(after_help = "\
 Examples:
   hay encryption set / content
@@ -16,61 +16,63 @@ Examples:
   hay encryption set /tenant:acme/public none
   hay encryption set /tenant:acme/public inherit
 
-  none      as they are
-  content   encrypted. Tenants that store the same still share one copy
-  tenant    encrypted with a key of the tenant's own, which ends with it
+  none      not encrypted
+  content   encrypted; tenants with identical data still share one copy
+  tenant    encrypted with a per-tenant key that is destroyed with the tenant
 
-The nearest directory counts, and what is said goes with it to another name. What is there stays as it is, and so does a file that is renamed into the
-directory: store it once more to have it encrypted. It takes a gateway with a master key (`hay gateway --master-key-file`). For administrators;
-docs/encryption.md says what each way hides from whom.")]
+The nearest directory with a policy applies, and a policy follows its directory when it is renamed.
+Existing files, including files moved into the directory, are unchanged; upload them again to encrypt
+them. Requires a gateway with a master key (`hay gateway --master-key-file`). Administrators only. See
+docs/encryption.md for what each mode protects against.")]
     Set {
-        /// The directory; / is the whole tree
+        /// Directory, or / for the entire tree
         path: String,
-        /// How contents are kept there; `inherit`: as in the directory above
+        /// Encryption mode; `inherit` uses the parent directory's policy
         #[arg(value_parser = parse_mode, value_name = "none|content|tenant|inherit")]
         encryption: Mode,
     },
-    /// Show how contents are kept that come to a path
+    /// Show the encryption policy that applies to a path
     #[command(after_help = "\
 Examples:
   hay encryption show
   hay encryption show /reports/2026
   hay encryption show /tenant:acme/ --json")]
     Show {
-        /// A file or directory; the whole tree unless you say
+        /// File or directory
         #[arg(default_value = "/")]
         path: String,
     },
-    /// Show what is encrypted how in the cluster, and which master keys are still needed
+    /// Show the cluster's encryption status and the master keys still in use
     #[command(after_help = "\
 Examples:
   hay encryption status
   hay encryption status --json | jq -r '.master_keys[].name'
 
-For administrators.")]
+Administrators only.")]
     Status,
-    /// Have all that is encrypted open with the newest master key alone
+    /// Rewrap all encryption secrets with the newest master key
     #[command(after_help = "\
 Examples:
   hay encryption rotate
 
-Before, add the new key to the file of every gateway, behind the old one, and start them again one after the other. No file is touched, and who stores
-and reads meanwhile does not notice. When `hay encryption status` names the new key alone, the old one can go. For administrators.")]
+First append the new key to every gateway's key file and restart the gateways one at a time. Rotation
+rewrites no files and does not interrupt reads or writes. Once `hay encryption status` lists only the new
+key, the old one can be removed. Administrators only.")]
     Rotate,
-    /// Make a master key, or add a newer one to a file that has some
+    /// Create a master key file, or append a new key to an existing one
     #[command(after_help = "\
 Examples:
   hay encryption new-master-key ./master.key
   hay server --dir ./data --master-key-file ./master.key
 
-Keep a copy where no disk of the cluster is: without the key nobody can read what is encrypted.")]
+Keep a copy outside the cluster. Encrypted data cannot be recovered without the key.")]
     NewMasterKey {
-        /// The file
+        /// Master key file
         file: PathBuf,
     },
 }
 
-/// What is said of a directory; `None`: nothing any more.
+/// A directory's encryption policy. `None` removes the policy, so the parent's applies.
 pub type Mode = Option<Encryption>;
 
 fn parse_mode(text: &str) -> Result<Mode, String> {

@@ -1,4 +1,4 @@
-//! Flags of the commands that move, list and remove files.
+//! Flags of the commands that transfer, list and remove files.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use clap::{Args, ValueEnum};
 use hay_common::units::parse_size;
 
 const JOBS: &str = "8";
-/// Who sends much more slowly is given up by a server.
+/// Lowest accepted `--bandwidth`, in bytes per second. The server times out much slower clients.
 const BANDWIDTH_MIN: u64 = 128 << 10;
 
-/// Bytes a second, from `10MiB` or `10MiB/s`.
+/// Parses a rate such as `10MiB` or `10MiB/s` into bytes per second.
 fn parse_bandwidth(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text.strip_suffix("/s").unwrap_or(text)).map_err(|error| error.to_string())?;
     if bytes < BANDWIDTH_MIN {
@@ -23,38 +23,39 @@ fn parse_bandwidth(text: &str) -> Result<u64, String> {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  hay put notes.txt /docs/notes.txt      as exactly this path
-  hay put notes.txt /docs/               into a directory, under its own name
+  hay put notes.txt /docs/notes.txt      to this exact path
+  hay put notes.txt /docs/               into a directory, keeping the name
   tar c src | hay put - /backup/src.tar  from stdin
-  hay put -r ./photos /photos            what is in ./photos lands in /photos
-  date | hay put --append - /log.txt     behind what is there
+  hay put -r ./photos /photos            the contents of ./photos
+  date | hay put --append - /log.txt     append to a file
 
-A file of 64 MiB or more goes in chunks, several at once. Where that was interrupted, the same command goes on with it: `hay upload
-list` shows what is under way. --bandwidth limits all files together.
+Files of 64 MiB or more are uploaded in parallel chunks. To resume an interrupted upload, run the same
+command again; `hay upload list` shows unfinished uploads. --bandwidth applies to all files together.
 
-With -r symlinks and special files are skipped and counted; empty directories are kept. A file that changes while
-it is read, or whose name is not UTF-8, is named as an error; the others are stored, and the exit code is 6.")]
+With -r, symlinks and special files are skipped and counted, and empty directories are kept. A file that
+changes while it is read, or whose name is not UTF-8, is reported as an error; the rest are uploaded, and
+the exit code is 6.")]
 pub struct PutArgs {
-    /// A local file, `-` for stdin, or with -r a folder
+    /// Local file, `-` for stdin, or with -r a local directory
     pub source: PathBuf,
-    /// The path to store it at, or the directory that it goes into: one that is there, or with a slash at the end
+    /// Destination path, or a directory to upload into (one that exists, or a path ending in a slash)
     pub target: String,
-    /// Store what is in the folder SOURCE, with all below it
+    /// Upload the contents of directory SOURCE recursively
     #[arg(short, long)]
     pub recursive: bool,
-    /// With -r: store what symlinks point to, instead of skipping them
+    /// With -r: follow symlinks instead of skipping them
     #[arg(long, requires = "recursive")]
     pub follow: bool,
-    /// Put the bytes behind those that the stored file has. One that is not there is made
+    /// Append to the stored file, creating it if it does not exist
     #[arg(short, long, conflicts_with_all = ["recursive", "content_type"])]
     pub append: bool,
-    /// Files in transfer at once
+    /// Number of files to upload concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,
-    /// Bytes a second at most, as in 10MiB
+    /// Maximum bytes per second, e.g. 10MiB
     #[arg(long, value_name = "RATE", value_parser = parse_bandwidth)]
     pub bandwidth: Option<u64>,
-    /// The Content-Type to keep with a single file
+    /// Content-Type to store with a single file
     #[arg(long, value_name = "TYPE", conflicts_with = "recursive")]
     pub content_type: Option<String>,
 }
@@ -64,38 +65,38 @@ pub struct PutArgs {
 #[command(after_help = "\
 Examples:
   hay get /docs/notes.txt                into the current directory
-  hay get /docs/notes.txt copy.txt       as exactly this file
-  hay get -r /photos ./copy              what is in /photos lands in ./copy
+  hay get /docs/notes.txt copy.txt       to this exact file
+  hay get -r /photos ./copy              the contents of /photos
 
-Every file is verified by its content hash before it appears under its name; a file that is there is replaced
-whole or not at all. With -r no stored name can lead outside TARGET: one that would is named as an error.
+Each file is verified against its content hash before it gets its final name, and an existing file is
+replaced atomically. With -r, a stored name that would escape TARGET is reported as an error.
 
-Where it was interrupted, the same command goes on: files that are there and the same are not fetched again, and one
-of more than 8 MiB comes in ranges, several at once, into .NAME.hay-part beside its place, of which what has come and
-is still right is kept. --bandwidth limits all files together.")]
+To resume an interrupted download, run the same command again. Identical local files are skipped. Files
+larger than 8 MiB are downloaded in parallel ranges into .NAME.hay-part next to the destination, and
+ranges that are still valid are reused. --bandwidth applies to all files together.")]
 pub struct GetArgs {
-    /// The stored file, or with -r the stored directory
+    /// Stored file, or with -r a stored directory
     pub source: String,
-    /// A local file or directory; `-` for stdout
+    /// Local file or directory, or `-` for stdout
     #[arg(default_value = ".")]
     pub target: PathBuf,
-    /// Fetch what is in the directory SOURCE, with all below it
+    /// Download the contents of directory SOURCE recursively
     #[arg(short, long)]
     pub recursive: bool,
-    /// Files in transfer at once
+    /// Number of files to download concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,
-    /// Bytes a second at most, as in 10MiB
+    /// Maximum bytes per second, e.g. 10MiB
     #[arg(long, value_name = "RATE", value_parser = parse_bandwidth)]
     pub bandwidth: Option<u64>,
 }
 
-/// What a folder is fetched as.
+/// File format of a directory archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ArchiveFormat {
-    /// A tar file
+    /// Tar archive
     Tar,
-    /// A zip file, without compression
+    /// Uncompressed zip archive
     Zip,
 }
 
@@ -107,16 +108,17 @@ Examples:
   hay archive /photos | tar x -C ./copy
   hay archive --format zip /photos > photos.zip
 
-Names in the archive are relative to the directory. Links and shared namespaces are left out, as by `hay get -r`. A file
-that can't be read, or is removed before its turn comes, is named in the last entry of the archive, and the exit code is 6.
-An archive does not go on where it was interrupted: `hay get -r` does.")]
+Names in the archive are relative to the directory. Links and shared namespaces are skipped, as in `hay
+get -r`. Files that cannot be read or are deleted during the download are listed in the archive's last
+entry, and the exit code is 6. An interrupted archive cannot be resumed; use `hay get -r` if you need
+that.")]
 pub struct ArchiveArgs {
-    /// The stored directory
+    /// Directory to archive
     pub path: String,
-    /// The file to write; without it stdout
+    /// Output file; defaults to stdout
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// tar or zip; without it what FILE ends in, else tar
+    /// Archive format; defaults to the extension of FILE, or else tar
     #[arg(short, long, value_name = "FORMAT")]
     pub format: Option<ArchiveFormat>,
 }
@@ -127,9 +129,10 @@ pub struct ArchiveArgs {
 Example:
   hay cat /docs/notes.txt | less
 
-The content hash is verified while the bytes pass: if they are wrong, the exit code says so at the end.")]
+The content hash is verified while streaming, so a mismatch is reported at the end, with a non-zero exit
+code.")]
 pub struct CatArgs {
-    /// Stored files, one after the other
+    /// Stored files to print, in order
     #[arg(required = true)]
     pub paths: Vec<String>,
 }
@@ -138,22 +141,22 @@ pub struct CatArgs {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  hay ls                 the root
+  hay ls                 the root directory
   hay ls -l /photos      with size, time and content hash
-  hay ls -r /photos      with all below it
+  hay ls -r /photos      recursively
   hay ls /logs --prefix 2026-12
   hay ls --json / | jq '.entries[].path'")]
 pub struct LsArgs {
-    /// The directory, or a file
+    /// Directory or file
     #[arg(default_value = "/")]
     pub path: String,
-    /// With all below it
+    /// List recursively
     #[arg(short, long)]
     pub recursive: bool,
-    /// With size, time and content hash
+    /// Show size, time and content hash
     #[arg(short, long)]
     pub long: bool,
-    /// Only names in the directory that begin so; the others are not looked at, however many there are
+    /// List only names in the directory that start with this prefix; other entries are not scanned
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
 }
@@ -163,11 +166,11 @@ pub struct LsArgs {
 #[command(after_help = "\
 Examples:
   hay stat /docs/notes.txt
-  hay stat --chunks /videos/large.mp4    also how it is cut: its ETag is made of that")]
+  hay stat --chunks /videos/large.mp4    also list the chunks, which determine the ETag")]
 pub struct StatArgs {
-    /// The file or directory
+    /// File or directory
     pub path: String,
-    /// Show the chunks of a file, with their hashes
+    /// List the file's chunks and their hashes
     #[arg(long)]
     pub chunks: bool,
 }
@@ -177,22 +180,23 @@ pub struct StatArgs {
 #[command(after_help = "\
 Examples:
   hay rm /docs/notes.txt
-  hay rm -r --dry-run /photos    list what would go
-  hay rm -r /photos              asks first
-  hay rm -r --yes /photos        does not ask
+  hay rm -r --dry-run /photos    list what would be removed
+  hay rm -r /photos              ask for confirmation
+  hay rm -r --yes /photos        do not ask
 
-Without a terminal to ask on, -r needs --yes. The room that the files took comes back later, where nothing else has the same contents.")]
+Without a terminal, -r requires --yes. Garbage collection reclaims the space later, unless other files
+have the same contents.")]
 pub struct RmArgs {
-    /// Files, or with -r directories too
+    /// Files, or with -r also directories
     #[arg(required = true)]
     pub paths: Vec<String>,
-    /// Remove directories with all that is in them
+    /// Remove directories and their contents
     #[arg(short, long)]
     pub recursive: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
-    /// Only list what would go
+    /// Only list what would be removed
     #[arg(short = 'n', long)]
     pub dry_run: bool,
 }
@@ -202,17 +206,17 @@ pub struct RmArgs {
 #[command(after_help = "\
 Examples:
   hay mv /docs/draft.txt /docs/final.txt
-  hay mv /photos /archive/2026        with all that is in it
-  hay mv /notes.txt /docs             into the directory /docs, where there is one
+  hay mv /photos /archive/2026        a directory and its contents
+  hay mv /notes.txt /docs             into /docs, if that is a directory
 
-However much is in a directory, it has its new name at once, for everybody. What is there already stays, unless --replace is given;
-a directory that is not empty stays in any case.")]
+A rename is atomic, whatever the size of the directory. An existing destination is replaced only with
+--replace, and a non-empty directory is never replaced.")]
 pub struct MvArgs {
-    /// What is moved
+    /// File or directory to move
     pub from: String,
-    /// Its new name, or the directory that it goes into
+    /// New path, or a directory to move it into
     pub to: String,
-    /// Replace a file, or an empty directory, that has the new name
+    /// Replace an existing file or empty directory at the destination
     #[arg(short, long)]
     pub replace: bool,
 }
@@ -221,9 +225,9 @@ pub struct MvArgs {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Example:
-  hay mkdir /docs/drafts         makes /docs too; a directory that is there is fine")]
+  hay mkdir /docs/drafts         also creates /docs; no error if it exists")]
 pub struct MkdirArgs {
-    /// The directories
+    /// Directories to create
     #[arg(required = true)]
     pub paths: Vec<String>,
 }
@@ -233,38 +237,39 @@ pub struct MkdirArgs {
 #[command(
     after_help = "\
 Examples:
-  hay watch                              every change from now on, a line each
-  hay watch /photos/                     of that directory and all that is in it
+  hay watch                              all new changes, one per line
+  hay watch /photos/                     changes in this directory tree
   hay watch --resume photos.cursor /photos/
   hay watch --json --after oldest | jq -c '[.change, .path]'
 
-It goes on until it is stopped, also while server and filer start again. `hay watch --help` says how to miss and repeat nothing.",
+Runs until it is stopped, even across server restarts. See `hay watch --help` for how to process each
+change exactly once.",
     after_long_help = "\
 Examples:
-  hay watch                              every change from now on, a line each
-  hay watch /photos/                     of that directory and all that is in it
+  hay watch                              all new changes, one per line
+  hay watch /photos/                     changes in this directory tree
   hay watch --resume photos.cursor /photos/
   hay watch --json --after oldest | jq -c '[.change, .path]'
   hay watch --json --after 0000000000000007a2f0b1c2d3e4f506
 
-It goes on until it is stopped, also while server and filer start again. Changes come in the order in which they took effect, and none is
-left out. A directory that was removed or renamed is one line, whatever was in it; files that came or went with it have none.
+Runs until it is stopped, even across server restarts. Changes are printed in commit order, without gaps.
+Removing or renaming a directory produces one line, with no lines for the files inside it.
 
-To miss and repeat nothing, keep what you have done with a line together with the line's `cursor` (--json), and begin with --after
-and that cursor. With --resume FILE that is done for you, but for one thing: when `hay watch` is killed after it has printed lines and
-before FILE says so, it prints them again.
+To process each change exactly once, save its `cursor` (--json) atomically with your result, and restart
+with --after and that cursor. --resume FILE saves the cursor for you, but repeats changes if `hay watch`
+is killed between printing them and updating FILE.
 
-Changes are kept for a week unless the filer's --changes-kept says otherwise. For who was away for longer it ends with `changes_gone`:
-then list the tree anew, and go on from now."
+Changes are kept for a week by default (the filer's --changes-kept). An older cursor fails with
+`changes_gone`; list the tree again and watch from the current position."
 )]
 pub struct WatchArgs {
-    /// What the paths begin with. A directory has a slash at the end
+    /// Path prefix to watch; end it with a slash for a directory
     #[arg(default_value = "/")]
     pub prefix: String,
-    /// Begin after this cursor, or with the `oldest` change that is kept, and not with what comes from now on
+    /// Start after this cursor, or at the `oldest` retained change, instead of now
     #[arg(long, value_name = "CURSOR")]
     pub after: Option<String>,
-    /// Begin where FILE says, if it is there, and keep in it how far this has come
+    /// Start from the cursor in FILE, if it exists, and save progress there
     #[arg(long, value_name = "FILE", conflicts_with = "after")]
     pub resume: Option<PathBuf>,
 }
@@ -273,23 +278,23 @@ pub struct WatchArgs {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  hay diff -r ./photos /photos       every file byte for byte, and names that only one side has
+  hay diff -r ./photos /photos       compare contents and find missing files
   hay diff notes.txt /docs/notes.txt
 
-Symlinks and special files are skipped and counted, as in `hay put -r`. The exit code is 0 when all is the same, 1 when
-something differs.")]
+Symlinks and special files are skipped and counted, as in `hay put -r`. The exit code is 0 if both sides
+are identical and 1 if they differ.")]
 pub struct DiffArgs {
-    /// The local file or folder
+    /// Local file or directory
     pub local: PathBuf,
-    /// The stored file or directory
+    /// Stored file or directory
     pub remote: String,
-    /// Compare folders with all below them
+    /// Compare directories recursively
     #[arg(short, long)]
     pub recursive: bool,
-    /// Look at what symlinks point to, instead of skipping them
+    /// Follow symlinks instead of skipping them
     #[arg(long, requires = "recursive")]
     pub follow: bool,
-    /// Files in comparison at once
+    /// Number of files to compare concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,
 }

@@ -12,15 +12,18 @@ Examples:
   hay link /reports /tenant:acme/from-us/reports
   hay link /drafts /tenant:acme/drafts --permission editor
 
-The first is made by who reads, the others by who gives, into folders where acme lets him store. Whoever opens a link sees what he may see at the place
-that it leads to, at that moment. Made by who gives, it grants what --permission says, where acme may not do that yet: `hay permission revoke` takes it
-back. `hay rm` removes the link alone.")]
+In the first example, you link to another tenant's file from your own tree. In the others, you place a
+link in acme's tree, which requires write access to that directory.
+
+Access is checked at SOURCE each time the link is used. When you link to your own files, the other tenant
+is also granted --permission unless it already has it; undo that with `hay permission revoke`. `hay rm`
+removes only the link.")]
 pub struct LinkArgs {
-    /// What the link leads to, in the tree of another tenant or in your own
+    /// Path that the link points to, in your tree or another tenant's
     pub source: String,
-    /// Where the link is to stand, in the other of the two trees
+    /// Path of the new link, in the other of the two trees
     pub target: String,
-    /// What the tenant that gets the link may do with the source, at least
+    /// Minimum permission on SOURCE for the tenant that receives the link
     #[arg(long, value_enum, default_value = "viewer")]
     pub permission: Permission,
 }

@@ -1,4 +1,4 @@
-//! The command line as it is typed. Nothing here acts.
+//! Command-line syntax and help text. This module only parses; it runs no commands.
 
 mod admin;
 mod audit;
@@ -47,7 +47,7 @@ pub use usage::{UsageArgs, UsageCommand, UsageReportArgs};
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HAY_COMMIT"), ")");
 
 const AFTER_HELP: &str = "\
-Start a server, and use it from the same directory:
+Start a server and use it from the same directory:
   hay server --dir ./data
   hay put README.md /docs/readme.md
   hay put -r ~/photos /photos
@@ -55,38 +55,40 @@ Start a server, and use it from the same directory:
   hay get -r /photos ./copy
   hay cluster status
 
-Server and token come from --server and --token, from HAY_SERVER and HAY_TOKEN, or from the file that the first
-start of `hay server --dir DIR` writes: DIR/credentials.toml, named by --credentials or HAY_CREDENTIALS; without
-any of these ./data/credentials.toml is taken. Better not --token: others on the machine see command lines.
+The server URL and token come from --server and --token, from HAY_SERVER and HAY_TOKEN, or from a
+credentials file. `hay server --dir DIR` writes DIR/credentials.toml on its first start. Select the file
+with --credentials or HAY_CREDENTIALS; the default is ./data/credentials.toml. Avoid --token, because
+other users of the machine can see command lines.
 
 Exit codes:
-  0  all was done
-  1  it failed, a comparison found a difference, or damage was found
-  2  the command line or the credentials can't be used
-  3  nothing is at that path
-  4  no token, a wrong one, or one that may not do this
-  5  the server can't be reached, or the connection broke for good
-  6  some of it was done, some failed";
+  0  success
+  1  the command failed, or found a difference or corruption
+  2  invalid command line or unusable credentials
+  3  not found
+  4  missing or invalid token, or permission denied
+  5  server unreachable, or connection lost
+  6  partial success";
 
-/// Haystore: files and objects, each distinct content kept once.
+/// Haystore: a distributed, content-addressed, multi-tenant file store.
 #[derive(Debug, Parser)]
 #[command(name = "hay", version = VERSION, about, after_help = AFTER_HELP, max_term_width = 110)]
 pub struct Cli {
-    /// Flags of all commands.
+    /// Flags accepted by every command.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Flags of all commands.
+/// Flags accepted by every command.
 #[derive(Clone, Args)]
 pub struct Global {
-    /// The server, as in http://127.0.0.1:8080; several gateways of one cluster with commas: where one fails the next is asked
+    /// Server URL, e.g. http://127.0.0.1:8080; separate several gateways of one cluster with commas for
+    /// failover
     #[arg(long, global = true, env = "HAY_SERVER", value_name = "URL", help_heading = "Connection")]
     pub server: Option<String>,
-    /// The bearer token. Better in HAY_TOKEN or a credentials file: others see command lines
+    /// Bearer token. Prefer HAY_TOKEN or a credentials file, because other users can see command lines
     #[arg(
         long,
         global = true,
@@ -96,17 +98,17 @@ pub struct Global {
         help_heading = "Connection"
     )]
     pub token: Option<String>,
-    /// The file with server and token that the first start of `hay server` wrote
+    /// File with the server URL and token, as written by the first start of `hay server`
     #[arg(long, global = true, env = "HAY_CREDENTIALS", value_name = "FILE", help_heading = "Connection")]
     pub credentials: Option<PathBuf>,
-    /// Print JSON, and nothing else, on stdout
+    /// Print only JSON on stdout
     #[arg(long, global = true)]
     pub json: bool,
 }
 
 impl std::fmt::Debug for Global {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Without the token.
+        // The token is omitted because it is a secret.
         f.debug_struct("Global")
             .field("server", &self.server)
             .field("json", &self.json)
@@ -114,118 +116,118 @@ impl std::fmt::Debug for Global {
     }
 }
 
-/// The commands.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a whole Haystore in this process
+    /// Run all Haystore services in one process
     Server(standalone::Args),
-    /// Run a master: the volume map and write leases of a cluster
+    /// Run a master, which manages the volume map and write leases
     Master(roles::MasterArgs),
-    /// Run a volume server: keeps the bytes
+    /// Run a volume server, which stores file contents
     VolumeServer(roles::VolumeServerArgs),
-    /// Run a filer: keeps paths and references. Or back up, restore or convert what one keeps
+    /// Run a filer, which stores metadata; or back up, restore or convert that metadata
     Filer(FilerCommand),
-    /// Run a gateway: speaks HTTP with clients
+    /// Run a gateway, which serves the HTTP API
     Gateway(roles::GatewayArgs),
-    /// Store a file, or with -r a folder
+    /// Upload a file or directory
     Put(PutArgs),
-    /// Uploads of large files that are under way: look at them, go on with one, or give it up
+    /// List, resume or abort unfinished uploads
     #[command(subcommand)]
     Upload(UploadCommand),
-    /// Fetch a file, or with -r a folder, and verify it
+    /// Download and verify a file or directory
     Get(GetArgs),
-    /// Fetch a folder as one tar or zip file
+    /// Download a directory as a tar or zip archive
     Archive(ArchiveArgs),
-    /// Print a stored file on stdout, and verify it
+    /// Print files to stdout and verify them
     Cat(CatArgs),
     /// List a directory
     Ls(LsArgs),
-    /// Show what is known of a path
+    /// Show the metadata of a file or directory
     Stat(StatArgs),
-    /// Remove a file, or with -r a directory with all that is in it
+    /// Remove files or directories
     Rm(RmArgs),
-    /// Rename or move a file, or a directory with all that is in it
+    /// Move or rename a file or directory
     Mv(MvArgs),
-    /// Copy a file on the server, or with -r what is in a directory
+    /// Copy a file or directory on the server
     Cp(CpArgs),
-    /// Make one file of several on the server
+    /// Concatenate files on the server
     Concat(ConcatArgs),
-    /// Make a directory, and those above it
+    /// Create directories, including missing parents
     Mkdir(MkdirArgs),
-    /// Compare a local folder with a stored one, byte for byte
+    /// Compare local and stored files byte for byte
     Diff(DiffArgs),
-    /// Follow what changes: files that come, go, or get another content or name
+    /// Stream changes to files and directories
     Watch(WatchArgs),
-    /// Show how much your tenant stores, and how much it may; or what tenants have used, and how they are charged
+    /// Show storage usage, quotas and charges
     #[command(
         after_help = "Examples:\n  hay usage\n  hay usage --json\n  hay usage report --from 2026-12-01"
     )]
     Usage(UsageArgs),
-    /// Tenants: trees of files, each with keys of its own
+    /// Manage tenants, each with its own directory tree and keys
     #[command(subcommand)]
     Tenant(TenantCommand),
-    /// Keys: the tokens that open a tenant's tree
+    /// Manage keys (bearer tokens)
     #[command(subcommand)]
     Key(KeyCommand),
-    /// Users: people of a tenant, who may do what they are granted
+    /// Manage a tenant's users
     #[command(subcommand)]
     User(UserCommand),
-    /// Groups of users, to let many in at once
+    /// Manage groups of users
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Let other tenants import files by a reference, and take them back
+    /// Share files for other tenants to import, and revoke shares
     #[command(subcommand)]
     Share(ShareCommand),
-    /// Import what another tenant shares: no byte is copied
+    /// Import another tenant's share without copying data
     Import(ImportArgs),
-    /// Make a link from one tenant's tree to something in another's
+    /// Create a link from one tenant's tree into another's
     Link(LinkArgs),
-    /// Shared namespaces: trees that several tenants use together
+    /// Manage shared namespaces: trees that several tenants use together
     #[command(subcommand)]
     Namespace(NamespaceCommand),
-    /// What was done and what was refused, in a log that shows when it was meddled with
+    /// List and verify the tamper-evident audit log
     #[command(subcommand)]
     Audit(AuditCommand),
-    /// Permissions: what other tenants may do in this one's tree
+    /// Grant, revoke and check permissions
     #[command(subcommand)]
     Permission(PermissionCommand),
-    /// How contents are kept at rest: as they are, or encrypted
+    /// Manage encryption at rest
     #[command(subcommand)]
     Encryption(EncryptionCommand),
-    /// How files are cut into chunks: every 8 MiB, or where their content says so
+    /// Choose fixed-size or content-defined chunking
     #[command(subcommand)]
     Chunking(ChunkingCommand),
-    /// See how the cluster is, and say which masters, filers and volume servers belong to it
+    /// Show cluster status and manage masters, filers and volume servers
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Look at volumes; verify, compact, repair or seal them, or make further ones
+    /// List, create, seal, verify, compact and repair volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Wait until the server can do its work
+    /// Wait until the server is ready
     Wait(WaitArgs),
-    /// Measure the server against what the machine can do
+    /// Benchmark the server against the machine's raw performance
     Bench(BenchArgs),
-    /// Show what a file of a volume server holds, without a server
+    /// Examine a volume server's file offline
     Inspect(InspectArgs),
-    /// Check, and repair, the directory of a volume server that does not run; or with --cluster a cluster that runs
+    /// Check and repair a stopped volume server's directory, or a running cluster
     Fsck(FsckArgs),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Print the OpenAPI document of the HTTP API, from which clients can be made
+    /// Print the OpenAPI document of the HTTP API
     #[command(after_help = "Examples:\n  hay openapi > openapi.json")]
     Openapi,
     /// Write a man page for every command into a directory
     #[command(hide = true)]
     ManPages {
-        /// The directory; it is created if necessary
+        /// Output directory; created if it does not exist
         dir: PathBuf,
     },
-    /// One side of a benchmark's floor, in a process of its own
+    /// Run one side of a benchmark's baseline measurement as a child process
     #[command(hide = true)]
     BenchFloor(FloorArgs),
 }
 
-/// Whether a command asks a gateway. `path`: its names.
+/// Whether a command connects to a gateway. `path` holds the command and subcommand names.
 fn asks_a_gateway(path: &[&str]) -> bool {
     match path {
         ["inspect" | "completions" | "man-pages" | "openapi" | "bench-floor", ..]
@@ -237,18 +239,18 @@ fn asks_a_gateway(path: &[&str]) -> bool {
     }
 }
 
-/// Whether a command runs a part of Haystore until it is told to stop.
+/// Whether a command runs a long-lived server.
 fn serves(path: &[&str]) -> bool {
     matches!(path, ["server" | "master" | "volume-server" | "filer" | "gateway"])
 }
 
-/// The command line as it is shown: the flags that all commands take are left out of the help of those that make nothing of them.
+/// Prepares the help output: reflows its paragraphs and hides global flags from commands that ignore them.
 pub fn trimmed(command: clap::Command) -> clap::Command {
     let global: Vec<Arg> = command.get_arguments().filter(|flag| flag.is_global_set()).cloned().collect();
     trim_below(with_flowing_help(command), &[], &global)
 }
 
-/// Has each paragraph below the flags break where the terminal ends, and not where its source does as well.
+/// Removes source line breaks from the text after the flags, so that clap wraps it to the terminal width.
 fn with_flowing_help(command: clap::Command) -> clap::Command {
     let short = command.get_after_help().map(|text| flowing(&text.to_string()));
     let long = command.get_after_long_help().map(|text| flowing(&text.to_string()));
@@ -256,7 +258,7 @@ fn with_flowing_help(command: clap::Command) -> clap::Command {
     long.into_iter().fold(command, clap::Command::after_long_help)
 }
 
-/// The text with each paragraph on one line. Examples and lists, which are indented, stay as they are.
+/// Joins each paragraph into one line. Indented lines (examples and lists) are left unchanged.
 fn flowing(text: &str) -> String {
     let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
     let mut flowing = String::with_capacity(text.len());
@@ -281,7 +283,7 @@ fn trim_below(command: clap::Command, path: &[&str], global: &[Arg]) -> clap::Co
             "json" => serves(&path),
             _ => !asks_a_gateway(&path),
         };
-        // One that a command has is not handed down to it once more.
+        // clap does not propagate a global flag to a subcommand that already defines it.
         let flags: Vec<Arg> = global.iter().map(|flag| flag.clone().hide(is_hidden(flag))).collect();
         command.mut_subcommand(name, |sub| trim_below(with_flowing_help(sub.args(flags)), &path, global))
     })
@@ -313,7 +315,7 @@ mod tests {
         check(&Cli::command());
     }
 
-    /// The calls of `hay` in a help text, without what stands behind them for people or for a shell.
+    /// Extracts the `hay` invocations from a help text, without descriptions, pipes or redirections.
     fn calls(text: &str) -> Vec<Vec<String>> {
         let mut lines = String::new();
         for piece in text.split("\\\n") {
@@ -338,7 +340,7 @@ mod tests {
             let texts = [command.get_after_help(), command.get_after_long_help()];
             let mut tried = 0;
             for text in texts.into_iter().flatten().map(ToString::to_string) {
-                // On a terminal of 80 columns a longer one is broken where no shell expects it.
+                // A longer line would wrap on an 80-column terminal and could not be pasted into a shell.
                 let is_call = |line: &&str| line.starts_with("  hay ") || line.starts_with("      -");
                 for line in text.lines().filter(is_call).filter(|line| !line.trim().contains("  ")) {
                     assert!(line.len() < 80, "{line}");
@@ -384,7 +386,7 @@ mod tests {
         for path in [&["ls"][..], &["cluster", "status"], &["filer", "backup"], &["bench"], &["fsck"]] {
             assert_eq!(shown(path), [true; 3], "{path:?}");
         }
-        // They are taken wherever they stand, as before.
+        // Global flags are still accepted in any position.
         for call in ["hay --server a ls", "hay ls --server a", "hay filer backup --list --server a"] {
             let matches = trimmed(Cli::command()).try_get_matches_from(call.split(' ')).unwrap();
             let cli = Cli::from_arg_matches(&matches).unwrap();

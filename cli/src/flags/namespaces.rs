@@ -9,108 +9,111 @@ use super::tenants::QuotaArgs;
 /// `hay namespace …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum NamespaceCommand {
-    /// Make a shared namespace, which its members find at /shared/NAME
+    /// Create a shared namespace, mounted at /shared/NAME in each member's tree
     #[command(after_help = "\
 Examples:
   hay namespace create consortium --member acme --member globex
   hay namespace create lab --member acme=editor --default-permission viewer
   hay namespace create lab --owner initech --member acme
 
-Your tenant owns it, and says who its members are; an administrator may name another tenant as --owner. Other tenants are asked: they see it once they
-have said `hay namespace join`. Those that an administrator names are members at once. What is stored in it counts for its own quota, and for that of no
-tenant: so an administrator makes it for tenants that have a hard quota.")]
+Your tenant owns the namespace and manages its members; an administrator can choose another --owner.
+Other tenants are invited and must accept with `hay namespace join`. Tenants added by an administrator
+become members immediately.
+
+A namespace has its own quota and does not count against any tenant's. A tenant with a hard quota must
+therefore ask an administrator to create one.")]
     Create {
-        /// Its name
+        /// Namespace name
         name: String,
-        /// A tenant that is to be a member, perhaps with =editor, =viewer or =owner; as often as needed
+        /// Tenant to invite, optionally with =viewer, =editor or =owner; can be repeated
         #[arg(long = "member", value_name = "TENANT[=PERMISSION]")]
         members: Vec<String>,
-        /// What members may do of whom nothing else is said
+        /// Permission for members that are added without one
         #[arg(long, value_parser = PossibleValuesParser::new(["viewer", "editor"]), default_value = "viewer")]
         default_permission: String,
-        /// The tenant that owns it, for administrators; without it your own
+        /// Owning tenant (administrators only); defaults to your own
         #[arg(long, value_name = "TENANT")]
         owner: Option<String>,
     },
-    /// Shared namespaces that your tenant belongs to, or is asked into
+    /// List the shared namespaces that your tenant has joined or is invited to
     #[command(after_help = "\
 Examples:
   hay namespace list
   hay namespace list --json | jq -r '.namespaces[].path'
 
-Administrators see all of the cluster.")]
+Administrators see all namespaces in the cluster.")]
     List,
-    /// What a shared namespace holds, and who its members are
+    /// Show a shared namespace's usage and members
     #[command(after_help = "Example:\n  hay namespace show consortium")]
     Show {
-        /// Its name
+        /// Namespace name
         name: String,
     },
-    /// Delete a shared namespace with all that is in it, for good
+    /// Permanently delete a shared namespace and its contents
     #[command(after_help = "\
 Examples:
   hay namespace delete consortium --dry-run
   hay namespace delete consortium --yes
 
-It is gone from the trees of all members at that moment. What was in it is removed afterwards.")]
+The namespace disappears from all members' trees immediately. Its contents are removed in the background.")]
     Delete {
-        /// Its name
+        /// Namespace name
         name: String,
-        /// Only say what would go
+        /// Only show what would be deleted
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
     },
-    /// Ask a tenant to be a member, or say what a member may do
+    /// Invite a tenant, or change a member's permission
     #[command(after_help = "\
 Examples:
   hay namespace add-member consortium umbrella
   hay namespace add-member consortium acme --permission editor")]
     AddMember {
-        /// Its name
+        /// Namespace name
         name: String,
-        /// The tenant
+        /// Tenant to invite or update
         tenant: String,
-        /// What it may do; without this what members may of whom nothing else is said
+        /// Permission to grant; defaults to the namespace's default permission
         #[arg(long, value_enum)]
         permission: Option<Permission>,
     },
-    /// Have a tenant be a member no longer: it sees nothing there from that moment on
+    /// Remove a member, revoking its access immediately
     #[command(after_help = "Example:\n  hay namespace remove-member consortium umbrella")]
     RemoveMember {
-        /// Its name
+        /// Namespace name
         name: String,
-        /// The tenant
+        /// Tenant to remove
         tenant: String,
     },
-    /// Accept: your tenant finds the shared namespace at /shared/NAME
+    /// Accept an invitation and mount the namespace at /shared/NAME
     #[command(after_help = "\
 Example:
   hay namespace join consortium
   hay ls /shared/consortium
 
-409 says that something stands at that path in your tree already: give it another name first.")]
+A 409 error means that this path already exists in your tree. Rename it first.")]
     Join {
-        /// Its name
+        /// Namespace name
         name: String,
     },
-    /// Leave a shared namespace, or decline: nothing in it is removed. Also takes away what is left at /shared/NAME of one that is closed to your tenant
+    /// Leave a namespace, decline an invitation, or remove a dead mount; no files are deleted
     #[command(after_help = "Example:\n  hay namespace leave consortium")]
     Leave {
-        /// Its name
+        /// Namespace name
         name: String,
     },
-    /// Show or set what a shared namespace may use; only administrators set it
+    /// Show a shared namespace's quota, or set it (administrators only)
     #[command(after_help = "\
 Examples:
   hay namespace quota consortium
   hay namespace quota consortium --bytes 500GB --objects 1000000")]
     Quota {
-        /// Its name
+        /// Namespace name
         name: String,
-        /// The limits.
+        /// The limits to set.
         #[command(flatten)]
         limits: QuotaArgs,
     },

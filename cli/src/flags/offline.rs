@@ -1,4 +1,4 @@
-//! Flags of the commands that look at a server's files without a server.
+//! Flags of `hay filer`, `hay inspect` and `hay fsck`, which mostly work directly on a server's files.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use hay_filer::PathIndexMode;
 use hay_server::roles::{FilerArgs, MasterKeyFlags, PostgresFlags};
 use hay_server::standalone::{EngineFlag, FileEngineFlag, LayoutFlag};
 
-/// `hay filer`: runs one, or does something with its files.
+/// `hay filer`: runs a filer or one of the metadata maintenance subcommands.
 #[derive(Debug)]
 pub enum FilerCommand {
     /// Run a filer.
@@ -30,7 +30,7 @@ pub enum FilerCommand {
     SharedContent(SharedContentArgs),
 }
 
-// By hand, because a filer has flags that must be given, and its subcommands have not.
+// Implemented by hand because running a filer has required flags that its subcommands do not take.
 impl FromArgMatches for FilerCommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         match matches.subcommand() {
@@ -55,18 +55,18 @@ impl FromArgMatches for FilerCommand {
 impl Args for FilerCommand {
     fn augment_args(command: Command) -> Command {
         let convert = ConvertArgs::augment_args(Command::new("convert"))
-            .about("Bring the metadata of a filer that does not run into another engine");
+            .about("Convert a stopped filer's metadata to another storage engine");
         let backup = BackupArgs::augment_args(Command::new("backup")).about(
-            "Bring the metadata of a running filer into a directory or the volumes, or release such a backup",
+            "Back up the metadata of a running cluster to a directory or to volumes; list or release backups",
         );
         let restore =
-            RestoreArgs::augment_args(Command::new("restore")).about("Make a filer's directory of a backup");
+            RestoreArgs::augment_args(Command::new("restore")).about("Create a filer directory from a backup");
         let find = FindBackupArgs::augment_args(Command::new("find-backup"))
-            .about("Bring a backup out of the volumes, where no filer knows any more where it is");
+            .about("Find and download a backup stored in volumes, without a filer");
         let restored = RestoredArgs::augment_args(Command::new("restored"))
-            .about("Say in a filer's PostgreSQL that it came back from a dump: before the filers start");
+            .about("Mark a PostgreSQL database as restored from a dump; run before starting the filers");
         let shared = SharedContentArgs::augment_args(Command::new("shared-content"))
-            .about("Bring the index of contents that tenants have in common into a filer's PostgreSQL");
+            .about("Build or query the PostgreSQL index of contents that tenants have in common");
         FilerArgs::augment_args(command)
             .subcommand(convert)
             .subcommand(backup)
@@ -83,12 +83,12 @@ impl Args for FilerCommand {
     }
 }
 
-/// Where metadata comes from.
+/// The source engine of a conversion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// Files in the engine that is named.
+    /// Local files of an embedded engine.
     Files(PathIndexMode),
-    /// A database.
+    /// A PostgreSQL database.
     Postgres,
 }
 
@@ -113,47 +113,49 @@ Examples:
   hay filer convert --dir ./filer --from postgres --to rocksdb \\
       --cluster-key ./cluster.key --postgres-url-file ./postgres.url
 
-DIR is what `hay server --dir` or `hay filer --dir` was given. The filer must not run; start it with the new --path-index-mode
-afterwards. The rows are copied beside the old ones, read again and compared, and take their place only if they are the same. For
-that long there must be room for both. Where it was cut off, the same command goes on.
+DIR is the --dir of `hay server` or `hay filer`. Stop the filer first, and restart it with the new
+--path-index-mode afterwards. The new database is read back and compared before it replaces the old one,
+so the disk needs space for both. If the command is interrupted, run it again to resume.
 
-Into PostgreSQL goes the metadata of a filer that is the only one of its group, and into an empty database. The files stay, unused. On the
-way back all filers of the database have to be stopped. Never are both used. Where it was cut off, run the same command again: until then filers
-may refuse to start on either side.")]
+Converting to PostgreSQL requires a filer that is the only member of its group, and an empty database.
+The old files are kept but not used. Before converting back, stop all filers that use the database. The
+files and the database are never active together: after an interruption, filers may refuse to start on
+either until you run the command again.")]
 pub struct ConvertArgs {
-    /// The directory of a filer that does not run
+    /// Directory of a stopped filer
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// The engine it is in, if you want to be sure: memory, leveldb, rocksdb or rocksdb-per-tenant. It has to be said for postgres
+    /// Current engine: memory, leveldb, rocksdb, rocksdb-per-tenant or postgres. Detected automatically,
+    /// except for postgres
     #[arg(long, value_name = "ENGINE", value_parser = parse_engine)]
     pub from: Option<Origin>,
-    /// The engine it is to be in
+    /// Engine to convert to
     #[arg(long, value_enum)]
     pub to: EngineFlag,
-    /// Whether each tenant is to have files of its own
+    /// Whether tenants share database files or each have their own
     #[arg(long, value_enum, default_value = "shared")]
     pub layout: LayoutFlag,
-    /// With postgres: the cluster's key. DIR/cluster.key unless told otherwise
+    /// With postgres: the cluster key file; defaults to DIR/cluster.key
     #[arg(long, value_name = "FILE", env = "HAY_CLUSTER_KEY")]
     pub cluster_key: Option<PathBuf>,
-    /// Where the metadata's database is.
+    /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
-    /// With postgres: speak to a database on another machine without TLS
+    /// With postgres: allow connecting to a remote database without TLS
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
 }
 
-/// A database that filers share, for who works on it without them.
+/// Flags for commands that access the filers' PostgreSQL database directly.
 #[derive(Debug, Clone, Args)]
 pub struct DatabaseArgs {
-    /// The cluster's key
+    /// Cluster key file
     #[arg(long, value_name = "FILE", env = "HAY_CLUSTER_KEY")]
     pub cluster_key: PathBuf,
-    /// Where the metadata's database is.
+    /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
-    /// Speak to a database on another machine without TLS
+    /// Allow connecting to a remote database without TLS
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
 }
@@ -165,13 +167,15 @@ Examples:
   hay filer restored --cluster-key ./cluster.key \\
       --postgres-url-file ./postgres.url
 
-For filers with --path-index-mode postgres. Stop all of them, restore the dump, run this, and start them again; so after each restore. Else
-nobody knows that the metadata are older than what is stored: `hay fsck --cluster --repair` would delete what came after the dump, and those who
-follow changes would miss some.
+For filers with --path-index-mode postgres. For every restore: stop all filers, restore the dump, run
+this command, and start the filers. Otherwise the cluster cannot tell that the metadata is older than the
+volumes: `hay fsck --cluster --repair` would delete contents stored after the dump, and change feed
+clients would miss changes.
 
-What came after the dump stays in the volumes until `hay filer backup --release`, with the id that this says.")]
+Contents stored after the dump stay in the volumes until you run `hay filer backup --release` with the id
+that this command prints.")]
 pub struct RestoredArgs {
-    /// Which database.
+    /// The restored database.
     #[command(flatten)]
     pub database: DatabaseArgs,
 }
@@ -187,40 +191,40 @@ Examples, in this order:
   hay filer shared-content read
   hay filer shared-content list --tenant 0198c0de-0000-4000-8000-000000000001
 
-Filers go on working meanwhile. Each step may be repeated, and goes on where it was cut off. Tenants have a content in common once their
-copies of it were joined.")]
+The filers keep running throughout. Each step can be repeated, and resumes if it was interrupted. Tenants
+have a content in common once their copies of it have been merged.")]
 pub struct SharedContentArgs {
-    /// What is to be done
+    /// Step to run
     #[arg(value_enum)]
     pub step: SharedContentStep,
-    /// With list: whose contents
+    /// With list: the tenant whose contents to list
     #[arg(long, value_name = "ID", required_if_eq("step", "list"))]
     pub tenant: Option<TenantId>,
-    /// With list: those after this one
+    /// With list: start after this content hash
     #[arg(long, value_name = "HASH", default_value = "")]
     pub after: String,
-    /// With list: at most so many
+    /// With list: maximum number of contents
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub limit: u32,
-    /// Which database.
+    /// The database that holds the index.
     #[command(flatten)]
     pub database: DatabaseArgs,
 }
 
-/// A step towards the index, or a look at it.
+/// A step in building the shared-content index, or a query of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum SharedContentStep {
-    /// Say how far it is
+    /// Show the state of the index
     Status,
-    /// Make the index, empty
+    /// Create the empty index
     Deploy,
-    /// Fill it with what there is
+    /// Backfill the index from existing contents
     Fill,
-    /// Have filers write to it what comes
+    /// Make the filers maintain the index on writes
     Write,
-    /// Answer from it
+    /// Use the index for queries
     Read,
-    /// List what a tenant has in common with others
+    /// List the contents that a tenant has in common with others
     List,
 }
 
@@ -235,35 +239,37 @@ Examples:
   hay filer backup --release 0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40 --dry-run
   hay filer backup --release 0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40 --yes
 
-The metadata of one moment, all tenants', while everything goes on; for administrators. Not the contents: those stay in the volumes, and as
-long as the backup is kept (--keep) none that it refers to is deleted there, whoever removes the files. Room that they take comes back
-later for that. Keep the directory as safe as the cluster's key: it names every file.
+Takes a consistent snapshot of all tenants' metadata while the cluster runs. Administrators only. File
+contents are not copied: they stay in the volumes, protected from garbage collection until the backup
+expires (--keep). This delays reclaiming the space of deleted files. The backup lists every file, so
+protect it as you do the cluster key.
 
-With --into-volumes it stands in the cluster's own volumes, with as many replicas as everything there, until it is not kept any more. That
-helps where all filers lose their disks, and not where the volumes are lost too. `hay filer find-backup` brings it out of them.
-Where contents are encrypted, so is it: keep the master key of that time.
+--into-volumes stores the backup in the cluster's own volumes, with the usual replication, until it
+expires. This covers the loss of all filers' disks, but not the loss of the volumes. Retrieve it with
+`hay filer find-backup`. If the cluster uses encryption, such a backup is encrypted too, so keep the
+current master key.
 
-`hay filer restore` makes a filer of it.")]
+Restore a backup with `hay filer restore`.")]
 pub struct BackupArgs {
-    /// The new directory to put the backup in
+    /// New directory to write the backup to
     #[arg(long, value_name = "DIR", required_unless_present_any = ["into_volumes", "list", "release"])]
     pub to: Option<PathBuf>,
-    /// Put the backup into the volumes of the cluster itself
+    /// Store the backup in the cluster's own volumes
     #[arg(long, conflicts_with_all = ["to", "list", "release"])]
     pub into_volumes: bool,
-    /// Keep what the backup refers to for so long
+    /// How long to protect the backup's contents from garbage collection
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration, conflicts_with_all = ["list", "release"])]
     pub keep: Duration,
-    /// List the backups that are kept
+    /// List the retained backups
     #[arg(long, conflicts_with = "to")]
     pub list: bool,
-    /// Keep nothing more for the backup of this id
+    /// Release this backup, so that its contents can be garbage collected
     #[arg(long, value_name = "ID", conflicts_with_all = ["to", "list"])]
     pub release: Option<BackupId>,
-    /// With --release: only say what would go
+    /// With --release: only show what would be released
     #[arg(long, conflicts_with_all = ["to", "into_volumes", "list"])]
     pub dry_run: bool,
-    /// With --release: do not ask
+    /// With --release: do not ask for confirmation
     #[arg(long, short, conflicts_with_all = ["to", "into_volumes", "list"])]
     pub yes: bool,
 }
@@ -276,30 +282,31 @@ Examples:
       --cluster-key ./cluster.key --insecure-no-tls --to ./found
   hay filer restore --from ./found --dir ./filer-anew
 
-Of a whole server (`hay server --dir ./data`), which is stopped first:
+For a standalone server (`hay server --dir ./data`), stop it first:
   hay filer find-backup --dir ./data --to ./found
 
-Where contents are encrypted, so is the backup; it opens with the master key of that time:
+An encrypted backup needs the master key that was current when it was taken:
   hay filer find-backup --dir ./data --to ./found \\
       --master-key-file ./master.key
 
-For when all filers have lost what they had; masters and volume servers run. The names of what the volumes of large contents hold are looked
-through, a read of the disk for each. That may take hours where there is much: `hay filer backup --into-volumes` says in which volumes a backup
-is, and with --volumes only those are looked at. The newest is taken, and its SHA-256 compared. Nothing is changed.")]
+Use this when all filers have lost their data but the masters and volume servers are running. The command
+scans the needle keys of the volumes for large contents, at one disk read per needle, which can take
+hours. To shorten the scan, pass the volumes that `hay filer backup --into-volumes` printed to --volumes.
+The newest backup is downloaded and its SHA-256 verified. Nothing in the cluster is modified.")]
 pub struct FindBackupArgs {
-    /// The new directory to put the backup in, as `hay filer backup --to` does
+    /// New directory to write the backup to, as with `hay filer backup --to`
     #[arg(long, value_name = "DIR", required_unless_present = "list")]
     pub to: Option<PathBuf>,
-    /// Only say which backups are there
+    /// Only list the backups found
     #[arg(long, conflicts_with = "to")]
     pub list: bool,
-    /// Take the one of this id, and not the newest
+    /// Download this backup instead of the newest
     #[arg(long, value_name = "ID")]
     pub backup: Option<String>,
-    /// Look only in these volumes
+    /// Scan only these volumes
     #[arg(long, value_name = "NUMBER,…", value_delimiter = ',')]
     pub volumes: Vec<u32>,
-    /// The masters of the cluster
+    /// Addresses of the masters
     #[arg(
         long,
         value_name = "HOST:PORT,…",
@@ -308,16 +315,16 @@ pub struct FindBackupArgs {
         env = "HAY_MASTERS"
     )]
     pub masters: Vec<String>,
-    /// With --masters: the cluster's key
+    /// With --masters: the cluster key file
     #[arg(long, value_name = "FILE", env = "HAY_CLUSTER_KEY")]
     pub cluster_key: Option<PathBuf>,
-    /// With --masters: speak to other machines without TLS
+    /// With --masters: allow connecting to other machines without TLS
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
-    /// Instead of a cluster: the directory of a whole server that does not run
+    /// Directory of a stopped standalone server, instead of --masters
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// What opens a backup that is encrypted.
+    /// The master key for an encrypted backup.
     #[command(flatten)]
     pub master_key: MasterKeyFlags,
 }
@@ -330,29 +337,30 @@ Examples:
   hay filer --dir ./filer-anew --cluster-key ./cluster.key \\
       --masters 127.0.0.1:7001
 
-Of a whole server (`hay server --dir ./data`), which is stopped first:
+For a standalone server (`hay server --dir ./data`), stop it first:
   mv ./data/filer ./filer-lost
   hay filer restore --from ./backup-monday --dir ./data
 
-The filer begins a group of its own: never start one of the old group again. Others join it with empty directories. Uploads that were under way
-begin anew, and those who follow changes list their trees anew. What was stored after the backup is in no directory any more, but its contents
-stay in the volumes until the backup is released.
+The restored filer starts a new Raft group, which other filers join with empty directories. Never restart
+a member of the old group. Unfinished uploads must start over, and change feed clients must list their
+trees again. Files stored after the backup are no longer listed, but their contents stay in the volumes
+until the backup is released.
 
-A backup that is older than it was kept (--keep) is refused: the contents of files that were removed since may be gone.")]
+An expired backup (see --keep) is refused, because the contents of files deleted since then may be gone.")]
 pub struct RestoreArgs {
-    /// What `hay filer backup --to` has made
+    /// Backup directory written by `hay filer backup --to`
     #[arg(long, value_name = "DIR")]
     pub from: PathBuf,
-    /// The directory of the filer: a new one, or that of a server without its folder `filer`
+    /// New filer directory, or a standalone server's directory without its `filer` subdirectory
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// The engine that the metadata is to be in
+    /// Storage engine for the restored metadata
     #[arg(long, value_enum, default_value = "rocksdb")]
     pub path_index_mode: FileEngineFlag,
-    /// Whether each tenant is to have files of its own
+    /// Whether tenants share database files or each have their own
     #[arg(long, value_enum, default_value = "shared")]
     pub path_index_layout: LayoutFlag,
-    /// Also restore a backup that was not kept for so long: some of its files may have no content any more
+    /// Restore an expired backup, although some of its files may have lost their contents
     #[arg(long)]
     pub even_if_contents_may_be_gone: bool,
 }
@@ -367,7 +375,7 @@ Examples:
   hay inspect data/volume/00000007.vol \\
       --needle a0a1a2a3a4a5a6a7a8a9aaabacadaeaf/cafe1234 --extract needle.bin
 
-`hay inspect --help` says what the words mean.",
+See `hay inspect --help` for the file types and terms.",
     after_long_help = "\
 Examples:
   hay inspect data/volume/00000007.vol
@@ -379,40 +387,46 @@ Examples:
   hay inspect data/volume/00000007.vol \\
       --needle a0a1a2a3a4a5a6a7a8a9aaabacadaeaf/cafe1234 --extract needle.bin
 
-What it reads:
+File types:
   NUMBER.vol          a volume: a superblock of 4 KiB, then records
-  NUMBER.state        its epoch, whether it is sealed or read-only, and who else has it
-  NUMBER.checkpoint   its index, as of some length of the file
-  NUMBER.tombstones   needles that were deleted after it was sealed
-  NUMBER.torn-OFFSET  what recovery cut off behind the last synced write
-  NUMBER.replaced-ID  a volume as it was before it was written anew, where the new one may lack needles
+  NUMBER.state        its epoch, sealed and read-only flags, and other replicas
+  NUMBER.checkpoint   its needle index, up to some offset
+  NUMBER.tombstones   needles deleted after it was sealed
+  NUMBER.torn-OFFSET  a torn tail that recovery quarantined
+  NUMBER.replaced-ID  the old file, kept because its rewrite may lack needles
 
-A needle is the content of a small file, or a chunk of a large one, as it was stored: under a key (the first half of the
-content's SHA-256) and a random cookie. What --extract writes is the content where the codec is 0; where it is 1, `zstd -d`
-makes the content of it. Needles are written in batches, each synced as one; a tombstone deletes a needle, whose bytes are
-garbage until compaction. `docs/formats/volume.md` describes every byte.
+A needle is the stored form of a small file or of one chunk of a large file. It is identified by a key
+(the first half of the content's SHA-256) and a random cookie. --extract writes the stored bytes: the
+content itself for codec 0, or input for `zstd -d` for codec 1. Needles are written and synced in
+batches. A tombstone deletes a needle, whose bytes remain as garbage until compaction. See
+docs/formats/volume.md for the format.
 
-Nothing is changed, and a server may be running: of what it writes meanwhile the end can look torn. Journals and tails are
-read by what the .vol or .state file beside them says.
+The command modifies nothing and can be used while the server runs, although a write in progress may look
+like a torn tail. Reading a tombstone journal or a torn tail requires the volume's .vol or .state file in
+the same directory.
 
-Exit codes: 0 all that was looked at is whole, 1 something is damaged, 2 it can't be read, 3 there is no such needle."
+Exit codes:
+  0  everything examined is intact
+  1  corruption was found
+  2  the file cannot be read
+  3  the needle was not found"
 )]
 pub struct InspectArgs {
     /// A .vol, .state, .checkpoint, .tombstones, .torn-… or .replaced-… file
     pub file: PathBuf,
-    /// List its records, each verified
+    /// List and verify the file's records
     #[arg(long)]
     pub records: bool,
-    /// With --records: from this offset on
+    /// With --records: start at this offset
     #[arg(long, default_value_t = 0, value_name = "OFFSET", requires = "records")]
     pub from: u64,
-    /// With --records: at most so many
+    /// With --records: maximum number of records
     #[arg(long, default_value_t = 100, value_name = "N", requires = "records")]
     pub limit: usize,
-    /// Look for a needle: 32 hexadecimal digits, and the cookie's 8 behind a slash where there may be several
+    /// Find a needle by its key (32 hex digits) and, if that is ambiguous, its cookie (8 hex digits)
     #[arg(long, value_name = "KEY[/COOKIE]", conflicts_with = "records")]
     pub needle: Option<NeedleName>,
-    /// With --needle: write its data, as they are stored, to this new file, if they are whole
+    /// With --needle: write the stored bytes to this new file, if they are intact
     #[arg(long, value_name = "FILE", requires = "needle")]
     pub extract: Option<PathBuf>,
 }
@@ -427,7 +441,7 @@ Examples:
   hay fsck ./data --repair
   hay fsck --cluster
 
-`hay fsck --help` says what is checked, and what a repair does and never does.",
+See `hay fsck --help` for what is checked and what --repair changes.",
     after_long_help = "\
 Examples:
   hay fsck ./data
@@ -435,55 +449,67 @@ Examples:
   hay fsck ./data --repair --dry-run
   hay fsck ./data --repair
 
-DIR is what `hay server --dir` or `hay volume-server --dir` was given, or the folder `volume` in it. The server must not run.
+DIR is the --dir of `hay server` or `hay volume-server`, or its `volume` subdirectory. The server must be
+stopped.
 
-What is checked: every byte of every volume by its checksums; that the index of each checkpoint names exactly the needles that
-the data hold; that state, journal of deletions and data belong together; that every volume of the inventory is there. What
-interrupted work has left is explained.
+Checks:
+  - All checksums of every volume.
+  - Each checkpoint indexes exactly the needles in its volume.
+  - The state file, tombstone journal and data of each volume match.
+  - Every volume in the inventory exists.
+Files left by interrupted operations are explained.
 
-A needle that is damaged stays as it is. Where other servers have the volume, the server that runs again brings it from there by
-itself, at once when it is told to look: `hay volume verify`.
+Corrupt needles are not repaired here. After a restart, the server repairs them from other replicas
+automatically; run `hay volume verify` to trigger that immediately.
 
 With --repair:
-  - A checkpoint that is wrong or missing is written anew from the data.
-  - A torn tail, the rest of a last write that was acknowledged to nobody, is set aside in NUMBER.torn-OFFSET, then cut off.
-    The volume is marked: it may lack needles. The next start of the server would do the same.
-  - A copy that was being written anew takes the old one's place if it is whole, and is removed if it is not, as at a start.
-  - A missing inventory is made of the volumes that are there, after you were asked: what else was there is not missed then.
-Never cut or written over are data below the last synced length, and a volume that is read-only.
+  - An incorrect or missing checkpoint is rebuilt from the data.
+  - A torn tail (the remains of an unacknowledged write) is saved to
+    NUMBER.torn-OFFSET and truncated, and the volume is marked as possibly
+    missing needles. The server would do the same at startup.
+  - An interrupted rewrite replaces the old file if it is complete, and is
+    deleted otherwise, as at startup.
+  - A missing inventory is rebuilt from the volumes present, after
+    confirmation. Volumes that were already lost then go undetected.
+Repair never truncates or overwrites synced data or a read-only volume.
 
-With --cluster a running cluster is asked, in place of a directory:
-  - Sealed volumes are compared with the records. Uploads that were cut off leave contents that nothing names. Those that are older
-    than two days none will name any more; --repair deletes them, after you were asked. Do that only where the filer has the records
-    that it should have: after they were lost, what nothing names is all that is left.
-  - Every content that a file needs is tried at its first byte. One that no server can give is named.
+With --cluster, a running cluster is checked instead of a directory:
+  - Sealed volumes are compared with the metadata to find orphan needles,
+    which interrupted uploads leave behind. --repair deletes those older than
+    two days, after confirmation. Use it only if the metadata is complete:
+    after a loss of metadata, orphans are all that remains of the files.
+  - The first byte of every referenced content is read. Contents that no
+    server can return are reported.
 
-Exit codes: 0 nothing is wrong (any more), 1 something is wrong, 2 it could not look."
+Exit codes:
+  0  no problems remain
+  1  problems remain
+  2  the check could not run"
 )]
 pub struct FsckArgs {
-    /// The directory of a server that does not run
+    /// Directory of a stopped server
     #[arg(required_unless_present = "cluster", conflicts_with = "cluster")]
     pub dir: Option<PathBuf>,
-    /// Ask a running cluster whether its volumes and records fit
+    /// Check that a running cluster's volumes and metadata are consistent
     #[arg(long)]
     pub cluster: bool,
-    /// Put right what can be
+    /// Repair problems where possible
     #[arg(long)]
     pub repair: bool,
-    /// With --repair: only say what would be done
+    /// With --repair: only show what would be done
     #[arg(long, requires = "repair")]
     pub dry_run: bool,
-    /// With --repair: do not ask
+    /// With --repair: do not ask for confirmation
     #[arg(long, short, requires = "repair")]
     pub yes: bool,
 }
 
-/// A needle as it is asked for.
+/// A needle as named on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeedleName {
-    /// First half of its identity.
+    /// The needle's key.
     pub key: NeedleKey,
-    /// Second half; any where it is not given.
+    /// The needle's cookie. `None` matches any.
     pub cookie: Option<Cookie>,
 }
 

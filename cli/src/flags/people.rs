@@ -1,18 +1,18 @@
-//! Flags of the commands about a tenant's users and groups.
+//! Flags of `hay user` and `hay group`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
-/// What a user is to his tenant.
+/// A user's role within the tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Role {
-    /// May do what he is granted
+    /// Has only the access that is granted
     Member,
-    /// May do all in the tenant's tree, and say who its users are
+    /// Has full access to the tenant's tree and manages its users
     Manager,
 }
 
 impl Role {
-    /// As the server names it.
+    /// The name of the role in the HTTP API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Member => "member",
@@ -24,13 +24,13 @@ impl Role {
 /// `hay user …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum UserCommand {
-    /// The users of a tenant
+    /// List a tenant's users
     #[command(after_help = "Examples:\n  hay user list acme\n  hay user list acme --json")]
     List {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
     },
-    /// Make a user, who may do nothing yet
+    /// Create a user; a new member has no permissions
     #[command(after_help = "\
 Examples:
   hay user create acme ann
@@ -39,47 +39,48 @@ Examples:
   hay --credentials ann.toml ls /reports
   hay user create acme eve --role manager
 
-A user sees and does in the tenant's tree what was granted to him, to a group that he is in, or to everybody. A manager may do all that a key of the
-tenant's own may, and makes users, their keys and groups.")]
+A member has only the access granted to that user, to the user's groups or to `everybody`. A manager has
+the same access as a tenant key, and also manages users, their keys and groups.")]
     Create {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The user's name
+        /// User name
         name: String,
-        /// What the user is to the tenant
+        /// The user's role
         #[arg(long, value_enum, default_value = "member")]
         role: Role,
     },
-    /// Say what a user is to the tenant: a member or a manager
+    /// Change a user's role to member or manager
     #[command(after_help = "Example:\n  hay user role acme ann manager")]
     Role {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The user's name
+        /// User name
         name: String,
-        /// What the user is from now on
+        /// New role
         #[arg(value_enum)]
         role: Role,
     },
-    /// What issuers of tokens (OpenID Connect) call a user: with such a token he needs no key
+    /// Manage a user's OpenID Connect identities, which can be used instead of keys
     #[command(subcommand)]
     Identity(IdentityCommand),
-    /// Remove a user with all his keys: they open nothing from that moment on
+    /// Delete a user and revoke all of the user's keys immediately
     #[command(after_help = "\
 Examples:
   hay user delete acme ann --dry-run
   hay user delete acme ann --yes
 
-His files stay: they are the tenant's. Somebody else of the same name has nothing of what was granted to him.")]
+The user's files belong to the tenant and are kept. A new user with the same name inherits no
+permissions.")]
     Delete {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The user's name
+        /// User name
         name: String,
-        /// Only say who would go
+        /// Only show the user that would be deleted
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
     },
@@ -88,41 +89,41 @@ His files stay: they are the tenant's. Somebody else of the same name has nothin
 /// `hay user identity …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum IdentityCommand {
-    /// What issuers of tokens call a user
+    /// List a user's OpenID Connect identities
     #[command(after_help = "Example:\n  hay user identity list acme ann")]
     List {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The user's name
+        /// User name
         user: String,
     },
-    /// Say what an issuer of tokens calls a user: its tokens open what his keys do
+    /// Map an OpenID Connect identity to a user, so that its tokens have the user's access
     #[command(after_help = "\
 Example:
   hay user identity add acme ann --issuer https://id.example --subject 7421
-  HAY_TOKEN=$TOKEN hay ls /reports          # with a token of that issuer
+  HAY_TOKEN=$TOKEN hay ls /reports          # a token from that issuer
 
-The gateways have to be started with --oidc-issuer. The subject is what `sub` says in the user's tokens. The first identity of an issuer in a tenant
-is for an administrator of the cluster to name.")]
+The gateways must run with --oidc-issuer. The subject is the `sub` claim of the user's tokens. A cluster
+administrator must add a tenant's first identity for each issuer.")]
     Add(IdentityArgs),
-    /// Take an identity from a user: its tokens open nothing from that moment on
+    /// Remove an identity from a user, invalidating its tokens immediately
     #[command(after_help = "\
 Example:
   hay user identity remove acme ann --issuer https://id.example --subject 7421")]
     Remove(IdentityArgs),
 }
 
-/// Whose identity is meant, and which.
+/// A user and one of the user's OpenID Connect identities.
 #[derive(Debug, Clone, Args)]
 pub struct IdentityArgs {
-    /// The tenant's name
+    /// Tenant name
     pub tenant: String,
-    /// The user's name
+    /// User name
     pub user: String,
-    /// The issuer's address, to the letter as its tokens have it
+    /// Issuer URL, exactly as in the tokens' `iss` claim
     #[arg(long, value_name = "URL")]
     pub issuer: String,
-    /// What the issuer calls the user for good
+    /// The issuer's permanent id for the user (the `sub` claim)
     #[arg(long, value_name = "SUB")]
     pub subject: String,
 }
@@ -130,65 +131,65 @@ pub struct IdentityArgs {
 /// `hay group …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum GroupCommand {
-    /// The groups of a tenant, or who is in one
+    /// List a tenant's groups, or the members of one group
     #[command(after_help = "Examples:\n  hay group list acme\n  hay group list acme staff")]
     List {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// Who is in this group itself
+        /// List the direct members of this group
         group: Option<String>,
     },
-    /// Make an empty group
+    /// Create an empty group
     #[command(after_help = "\
 Example:
   hay group create acme staff
   hay group add acme staff user:ann user:bob
   hay permission grant /tenant:acme/reports --to group:staff")]
     Create {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The group's name
+        /// Group name
         name: String,
     },
-    /// Remove a group: nobody has anything by it any more, and its members stay
+    /// Delete a group; its members are kept but lose the access it gave them
     #[command(after_help = "\
 Examples:
   hay group delete acme staff --dry-run
   hay group delete acme staff --yes
 
-Another group of the same name has nothing of what was granted to this one.")]
+A new group with the same name inherits no permissions.")]
     Delete {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The group's name
+        /// Group name
         name: String,
-        /// Only say which group would go
+        /// Only show the group that would be deleted
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
     },
-    /// Put users, or all who are in other groups, into a group
+    /// Add users or other groups to a group
     #[command(after_help = "\
 Examples:
   hay group add acme staff user:ann
   hay group add acme everyone group:staff group:interns")]
     Add {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The group's name
+        /// Group name
         group: String,
         /// user:NAME or group:NAME
         #[arg(required = true, value_name = "MEMBER")]
         members: Vec<String>,
     },
-    /// Take users or other groups out of a group
+    /// Remove users or other groups from a group
     #[command(after_help = "Example:\n  hay group remove acme staff user:ann")]
     Remove {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The group's name
+        /// Group name
         group: String,
         /// user:NAME or group:NAME
         #[arg(required = true, value_name = "MEMBER")]

@@ -1,20 +1,20 @@
-//! Flags of the commands about what others may do.
+//! Flags of `hay permission`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
-/// What somebody may do with a file, or a directory with all that is in it.
+/// A level of access to a file, or to a directory and everything below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Permission {
     /// Read and list
     Viewer,
-    /// Also change, and add files
+    /// Read, list and write
     Editor,
-    /// Also let others
+    /// Read, list, write and grant access
     Owner,
 }
 
 impl Permission {
-    /// As the server names it.
+    /// The name of the permission in the HTTP API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -24,14 +24,15 @@ impl Permission {
     }
 }
 
-/// Whom something is granted to.
+/// The recipient of a grant.
 #[derive(Debug, Clone, Args)]
 pub struct GranteeArgs {
-    /// Another tenant, as in acme or tenant:acme; one of your own, as in user:ann or group:staff; or everybody who has a token
+    /// Grantee: another tenant (acme or tenant:acme), your own user or group (user:ann, group:staff), or
+    /// `everybody` for any authenticated caller
     #[arg(long, value_name = "WHOM")]
     pub to: String,
-    /// Only one key, user or group of that tenant, by its id: `hay key list`, `hay user list` and `hay group list` show it to those who manage
-    /// the tenant, `/api/nfs/whoami` to whoever has the key
+    /// Id of a single key, user or group of that tenant. Its managers can find ids with `hay key list`, `hay
+    /// user list` and `hay group list`, and a key's holder with `/api/nfs/whoami`
     #[arg(long, value_name = "ID")]
     pub key: Option<String>,
 }
@@ -39,7 +40,7 @@ pub struct GranteeArgs {
 /// `hay permission …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum PermissionCommand {
-    /// Let another tenant, users and groups of your own, or everybody use a file or a directory
+    /// Grant a tenant, user, group or everybody access to a file or directory
     #[command(after_help = "\
 Examples:
   hay permission grant /reports --to tenant:acme
@@ -48,59 +49,60 @@ Examples:
   hay permission grant /public --to everybody
   hay permission grant /plans --to group:staff --permission editor
 
-Whoever has a key of acme finds it as /tenant:NAME/reports, where NAME is your tenant. A grant on a directory is one on all that is in it, also
-on what comes later. It belongs to this very file or directory: renamed it stays open to them, and what takes its place is not.")]
+In the first example, acme sees the directory as /tenant:NAME/reports, where NAME is your tenant. A grant
+on a directory covers everything below it, including future files. A grant follows its file or directory
+through renames, and does not pass to another one that takes the path.")]
     Grant {
-        /// The file or directory
+        /// File or directory
         path: String,
-        /// Whom.
+        /// The grantee.
         #[command(flatten)]
         to: GranteeArgs,
-        /// What they may do
+        /// Permission to grant
         #[arg(long, value_enum, default_value = "viewer")]
         permission: Permission,
-        /// Until the end of this day in UTC, or until a moment as in 2026-12-31T18:00:00Z
+        /// Expiry: a date (valid to the end of that day in UTC) or a time such as 2026-12-31T18:00:00Z
         #[arg(long, value_name = "WHEN")]
         expires: Option<String>,
     },
-    /// Take a grant back: it opens nothing from that moment on
+    /// Revoke a grant, effective immediately
     #[command(after_help = "\
 Examples:
   hay permission revoke /reports --to tenant:acme
   hay permission revoke /inbox --to tenant:acme --permission editor
 
-What is granted on a directory above stays: `hay permission list /reports` shows where that is.")]
+Grants on parent directories still apply; `hay permission list /reports` shows them.")]
     Revoke {
-        /// The file or directory on which it was granted
+        /// File or directory that has the grant
         path: String,
-        /// Whom.
+        /// The grantee.
         #[command(flatten)]
         to: GranteeArgs,
-        /// Only this; without it all that they have there
+        /// Revoke only this permission instead of all that the grantee has on the path
         #[arg(long, value_enum)]
         permission: Option<Permission>,
     },
-    /// Ask whether you may do something, or whether others may
+    /// Check whether you or another grantee have a permission
     #[command(after_help = "\
 Examples:
   hay permission check /tenant:partner/reports --permission editor
   hay permission check /reports/2026.pdf --to tenant:acme && echo yes they can
 
-Ends with 0 for yes and 1 for no.")]
+The exit code is 0 if access is allowed and 1 if it is denied.")]
     Check {
-        /// The file or directory
+        /// File or directory
         path: String,
-        /// What is to be done
+        /// Permission to check
         #[arg(long, value_enum, default_value = "viewer")]
         permission: Permission,
-        /// Instead of you: as for grant
+        /// Check this grantee instead of yourself; same syntax as in `hay permission grant`
         #[arg(long, value_name = "WHOM")]
         to: Option<String>,
-        /// Only one key, user or group of that tenant, by its id
+        /// Id of a single key, user or group of that tenant
         #[arg(long, value_name = "ID", requires = "to")]
         key: Option<String>,
     },
-    /// What is granted on a path and the directories above it, or in the whole tree
+    /// List the grants on a path and its parent directories, or in the entire tree
     #[command(after_help = "\
 Examples:
   hay permission list
@@ -108,9 +110,9 @@ Examples:
   hay permission list --json \\
       | jq -r '.permissions[] | select(.to == \"everybody\") | .path'
 
-Without a path each grant stands with the path that its file or directory had when it was made.")]
+Without a path, each grant is listed under the path that its file or directory had when it was granted.")]
     List {
-        /// The file or directory
+        /// File or directory
         path: Option<String>,
     },
 }

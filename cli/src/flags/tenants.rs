@@ -1,4 +1,4 @@
-//! Flags of the commands about tenants and their keys.
+//! Flags of `hay tenant` and `hay key`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,20 +10,20 @@ use hay_common::units::{UnitError, parse_duration, parse_size};
 /// `hay tenant …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TenantCommand {
-    /// All tenants, and what they store
+    /// List tenants and their usage
     #[command(after_help = "\
 Examples:
   hay tenant list
   hay tenant list --json | jq -r '.tenants[] | select(.files > 100000) | .name'
   hay tenant list --deleted
 
-With --deleted those that were deleted and of which something is left: it is being removed.")]
+--deleted lists deleted tenants whose data is still being removed.")]
     List {
-        /// Only deleted ones that are still being emptied
+        /// List only deleted tenants whose data is still being removed
         #[arg(long)]
         deleted: bool,
     },
-    /// Make a tenant with an empty tree
+    /// Create a tenant with an empty tree
     #[command(after_help = "\
 Example:
   hay tenant create acme
@@ -31,83 +31,85 @@ Example:
   hay --credentials acme.toml put report.pdf /reports/2026.pdf
   hay ls /tenant:acme/reports
 
-Nobody can use its tree before it has a key, but an administrator, who names it in front of a path.")]
+Until the tenant has a key, only administrators can use its tree, by prefixing paths with /tenant:NAME.")]
     Create {
-        /// Its name
+        /// Tenant name
         name: String,
     },
-    /// Show or set what a tenant may use
+    /// Show or set a tenant's quota
     #[command(after_help = "\
 Examples:
   hay tenant quota acme
   hay tenant quota acme --bytes 500GB --soft-bytes 400GB
   hay tenant quota acme --objects 10000000 --soft-bytes none
 
-Bytes are counted as its files are long, whatever they take on disk, with uploads that are under way. A file that is replaced by one of
-more than 8 MiB counts until the new one is complete. Objects are files and directories.
-What is stored already stays, also beyond a new limit.")]
+Bytes are logical file sizes, not disk usage, and include unfinished uploads. A file that is being
+replaced by one larger than 8 MiB counts until the new file is complete. Objects are files and
+directories. Lowering a limit deletes nothing.")]
     Quota {
-        /// Its name
+        /// Tenant name
         name: String,
-        /// The limits.
+        /// The limits to set.
         #[command(flatten)]
         limits: QuotaArgs,
     },
-    /// Close a tenant until it is resumed: its keys open nothing, and nothing of it is deleted
+    /// Suspend a tenant: reject its keys but keep its data
     #[command(after_help = "\
 Example:
   hay tenant suspend acme
-  hay ls /tenant:acme/                    # an administrator still sees its tree
+  hay ls /tenant:acme/                    # administrators still have access
   hay tenant resume acme
 
-From that moment on the keys of the tenant and of its users are refused everywhere. Nobody else reads in its tree or imports by its references, whatever it
-has let them do. What others have imported before stays theirs to read: `hay share revoke ID --tenant acme` takes that back.")]
+All keys of the tenant and its users are rejected immediately. Other tenants cannot use its grants or
+import its shares. Files that they already imported stay readable; revoke those with `hay share revoke ID
+--tenant acme`.")]
     Suspend {
-        /// Its name
+        /// Tenant name
         name: String,
     },
-    /// Open a suspended tenant again, with all as it was
+    /// Resume a suspended tenant, restoring all access
     #[command(after_help = "Example:\n  hay tenant resume acme")]
     Resume {
-        /// Its name
+        /// Tenant name
         name: String,
     },
-    /// Give a tenant another name
+    /// Rename a tenant
     #[command(after_help = "\
 Example:
   hay tenant rename acme umbrella
 
-Its keys, users and files stay, and so does what it shares and is granted. A new tenant of the old name has nothing of that.")]
+The tenant keeps its keys, users, files, shares and grants. A new tenant with the old name inherits none
+of them.")]
     Rename {
-        /// Its name
+        /// Current name
         name: String,
-        /// The new one
+        /// New name
         to: String,
     },
-    /// Delete a tenant with its keys and all its files, for good
+    /// Permanently delete a tenant with all its keys and files
     #[command(after_help = "\
 Examples:
   hay tenant delete acme --dry-run
   hay tenant delete acme --yes
 
-Its keys open nothing from that moment on, and its name is free again. Its files are removed afterwards, which takes a while where there are
-many; that goes on by itself when this command is ended.")]
+The tenant's keys are revoked and its name is released immediately. Its files are removed in the
+background, which can take a while and continues if this command is interrupted.")]
     Delete {
-        /// Its name
+        /// Tenant name
         name: String,
-        /// Only say what would go
+        /// Only show what would be deleted
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
-        /// Do not wait until all its files are removed
+        /// Do not wait for the files to be removed
         #[arg(long)]
         no_wait: bool,
     },
 }
 
-/// A limit, or none.
+/// A quota limit. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit(pub Option<u64>);
 
@@ -127,19 +129,19 @@ fn limit_of_objects(text: &str) -> Result<Limit, std::num::ParseIntError> {
     if text == "none" { Ok(Limit(None)) } else { text.parse().map(|objects| Limit(Some(objects))) }
 }
 
-/// The limits of `hay tenant quota`. Those that are not named stay.
+/// The limits of `hay tenant quota`. Omitted limits are left unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
 pub struct QuotaArgs {
-    /// Bytes beyond which nothing is stored, as in 500GB or 2TiB; `none` takes the limit away
+    /// Hard limit on stored bytes, e.g. 500GB or 2TiB; `none` removes the limit
     #[arg(long, value_name = "SIZE", value_parser = limit_of_bytes)]
     pub bytes: Option<Limit>,
-    /// Bytes beyond which it is said, in `hay usage` and `hay cluster status`
+    /// Soft limit on stored bytes; exceeding it causes a warning in `hay usage` and `hay cluster status`
     #[arg(long, value_name = "SIZE", value_parser = limit_of_bytes)]
     pub soft_bytes: Option<Limit>,
-    /// Files and directories beyond which no further one is made
+    /// Hard limit on the number of files and directories
     #[arg(long, value_name = "N", value_parser = limit_of_objects)]
     pub objects: Option<Limit>,
-    /// Files and directories beyond which it is said
+    /// Soft limit on the number of files and directories; exceeding it causes a warning
     #[arg(long, value_name = "N", value_parser = limit_of_objects)]
     pub soft_objects: Option<Limit>,
 }
@@ -147,13 +149,13 @@ pub struct QuotaArgs {
 /// `hay key …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
-    /// The keys of a tenant
+    /// List a tenant's keys
     #[command(after_help = "Example:\n  hay key list acme")]
     List {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
     },
-    /// Make a key, and print its token: it is shown this once
+    /// Create a key and print its token, which is shown only once
     #[command(after_help = "\
 Examples:
   hay key create acme laptop --save acme.toml
@@ -162,73 +164,73 @@ Examples:
   hay key create acme ann-laptop --user ann --save ann.toml
   HAY_TOKEN=$(hay key create acme job-17) hay put result.csv /results/17.csv
 
-Nothing shows the token again: if it is lost, `hay key rotate` gives the key another. A key opens its own tenant's tree and what others share with
-that tenant; one of a user what he was granted.")]
+If the token is lost, `hay key rotate` issues a new one. A tenant key has access to the tenant's tree and
+to whatever other tenants grant it. A user's key has that user's access.")]
     Create {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// What to call the key
+        /// Key name
         name: String,
-        /// The user whose it is; without it the key is the tenant's own, and all of its tree is open to it
+        /// User who owns the key; by default it is a tenant key, with access to the entire tree
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
-        /// It may read and list, and change nothing
+        /// Allow only reading and listing
         #[arg(long)]
         read_only: bool,
-        /// It opens nothing after this day in UTC, or from a moment on as in 2026-12-31T18:00:00Z
+        /// Expiry: a date (valid to the end of that day in UTC) or a time such as 2026-12-31T18:00:00Z
         #[arg(long, value_name = "WHEN")]
         expires: Option<String>,
-        /// Write server and token into a new file for --credentials instead of printing the token
+        /// Write the server URL and token to a new credentials file instead of printing the token
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
     },
-    /// Give a key another secret, and print it: the one that it had is good for a while longer
+    /// Generate and print a new secret for a key; the old one stays valid for an overlap period
     #[command(after_help = "\
 Examples:
   hay key rotate acme backup --save new.toml
   hay key rotate acme backup --overlap 0s
 
-Whoever uses the key has until then to change over. With an overlap of 0s all that it had before opens nothing from that moment on: for a secret that
-somebody else knows.")]
+Clients must switch to the new secret before the overlap ends. After a leak, use --overlap 0s to
+invalidate all older secrets immediately.")]
     Rotate {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The key's name
+        /// Key name
         name: String,
-        /// How long its old secrets are still good, as in 12h; a day, unless you say
+        /// How long older secrets stay valid, e.g. 12h; defaults to one day
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         overlap: Option<Duration>,
-        /// Write server and token into a new file for --credentials instead of printing the token
+        /// Write the server URL and token to a new credentials file instead of printing the token
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
     },
-    /// Print a token that stands for your key for an hour, or as long as you say
+    /// Print a temporary token with your key's access
     #[command(after_help = "\
 Examples:
   hay key token --ttl 15m
   HAY_TOKEN=$(hay key token) ./report.sh
 
-It opens what your key does, and no longer than that: when the key is revoked it opens nothing either. So hand it to what needs it once, and keep the
-key. No secrets are given for it: it makes no keys, and has no further token issued.")]
+Give the token to a one-off job instead of your key. It becomes invalid as soon as the key is revoked. It
+cannot be used to create keys or issue further tokens.")]
     Token {
-        /// How long it is good, up to 12h
+        /// Lifetime of the token, up to 12h; defaults to 1h
         #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
         ttl: Option<Duration>,
     },
-    /// Revoke a key: its token opens nothing from that moment on
+    /// Revoke a key, invalidating its token immediately
     #[command(after_help = "\
 Examples:
   hay key revoke acme laptop --dry-run
   hay key revoke acme laptop --yes")]
     Revoke {
-        /// The tenant's name
+        /// Tenant name
         tenant: String,
-        /// The key's name
+        /// Key name
         name: String,
-        /// Only say which key would go
+        /// Only show the key that would be revoked
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
     },

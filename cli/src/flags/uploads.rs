@@ -1,4 +1,4 @@
-//! Flags of the commands about uploads that are under way.
+//! Flags of `hay upload`.
 
 use std::path::PathBuf;
 
@@ -7,41 +7,43 @@ use clap::Subcommand;
 /// `hay upload …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum UploadCommand {
-    /// The uploads that are under way: your own, or all
+    /// List unfinished uploads
     #[command(after_help = "\
 Examples:
   hay upload list
-  hay upload list /tenant:acme/             those into another tenant's tree
-  hay upload list --all                     those of all keys, users and guests
+  hay upload list /tenant:acme/             uploads to another tenant's tree
+  hay upload list --all                     uploads by all callers
   hay upload list --json | jq -r '.uploads[].upload_id'
 
-What has come of an upload counts as stored. It goes when nothing more has come for a week, unless it was begun with another time.")]
+Data already received counts against the quota. An upload expires after a week without new data, unless
+it was started with a different lifetime.")]
     List {
-        /// A path in the tree into which they go
+        /// Any path in the destination tree
         #[arg(default_value = "/")]
         path: String,
-        /// Those of everybody, so that they can be given up: for keys and managers of the tenant
+        /// List uploads by all callers, e.g. to abort them (tenant keys and managers only)
         #[arg(long)]
         all: bool,
     },
-    /// Go on with an upload
+    /// Resume an unfinished upload
     #[command(after_help = "\
 Example:
   hay upload resume 0f3c9d… backup.tar
 
-`hay put` with the same file and path does so, too. What has come and is the same in FILE is not sent again.")]
+Chunks that the server already has and that match FILE are not sent again. Running `hay put` with the
+same file and path also resumes the upload.")]
     Resume {
-        /// The upload, as `hay upload list` names it
+        /// Upload id from `hay upload list`
         id: String,
-        /// The local file
+        /// Local file being uploaded
         file: PathBuf,
     },
-    /// Give uploads up, with all that has come of them
+    /// Abort uploads and discard their data
     #[command(after_help = "\
 Example:
   hay upload abort 0f3c9d…")]
     Abort {
-        /// The uploads, as `hay upload list` names them
+        /// Upload ids from `hay upload list`
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },

@@ -1,4 +1,4 @@
-//! Flags of the commands about what tenants use and pay.
+//! Flags of `hay usage`.
 
 use clap::{Args, Subcommand};
 use hay_common::charging::Charging;
@@ -7,7 +7,7 @@ use hay_common::units::parse_day;
 /// `hay usage`.
 #[derive(Debug, Clone, Args)]
 pub struct UsageArgs {
-    /// What else to show, or to say.
+    /// Without a subcommand, the current usage is shown.
     #[command(subcommand)]
     pub command: Option<UsageCommand>,
 }
@@ -15,7 +15,7 @@ pub struct UsageArgs {
 /// `hay usage …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum UsageCommand {
-    /// Show what a tenant has used, day by day and in total
+    /// Show a tenant's usage per day and in total
     #[command(after_help = "\
 Examples:
   hay usage report
@@ -23,32 +23,33 @@ Examples:
   hay usage report acme --from 2026-12-01 --csv > acme.csv
   hay usage report --json | jq .total.stored_byte_hours
 
-A file of 1 GiB that is there for two hours makes 2 GiB·h. Days are those of UTC, and are kept for 400, or as long as the server's --usage-kept says.
-Other tenants than your own are for administrators.")]
+Storing 1 GiB for two hours counts as 2 GiB·h. Days are in UTC. Records are kept for 400 days by default
+(the server's --usage-kept). Only administrators can report on other tenants.")]
     Report(UsageReportArgs),
-    /// Show or say how tenants are charged for what several of them have
+    /// Show or set how tenants are charged for contents they have in common
     #[command(after_help = "\
 Examples:
   hay usage charging
   hay usage charging split
 
-  full         each tenant pays for its own files, as long as they are
-  first_owner  who had a content first pays for it; when he lets it go, the next one does
-  split        all who have a content pay the same part of it
+  full         each tenant pays for the full size of its files
+  first_owner  the tenant that has held a content longest pays for it
+  split        all tenants that hold a content pay equal parts
 
-With first_owner and split a tenant can tell by its bill that others have what it has, and when they come and go. Quotas stay as they are. What they come
-to is reckoned once an hour, and at once when this is said.")]
+With first_owner and split, a tenant's bill reveals when other tenants store or delete the same content.
+Charges in these modes are recomputed hourly and whenever the mode is set. Quotas are not affected.")]
     Charging {
-        /// How; without it, what is said now
+        /// Mode to set; omit it to show the current mode
         mode: Option<Charging>,
     },
-    /// Show which tenants refer to a content, how often, and who pays for it
+    /// Show which tenants reference a content, how often, and who pays for it
     #[command(after_help = "\
 Examples:
   hay usage content /tenant:acme/reports/2026.pdf
   hay usage content /tenant:acme/reports/2026.pdf --json | jq .tenant_refs
 
-A file of more than 8 MiB has a content for each of its chunks. In the place of a path the SHA-256 of a content may stand. For administrators.")]
+Each chunk of a file larger than 8 MiB is a separate content. You can give a content's SHA-256 instead of
+a path. Administrators only.")]
     Content {
         /// A file, or the SHA-256 of a content
         what: String,
@@ -58,15 +59,15 @@ A file of more than 8 MiB has a content for each of its chunks. In the place of 
 /// `hay usage report`.
 #[derive(Debug, Clone, Args)]
 pub struct UsageReportArgs {
-    /// The tenant, by its name or id, where it is not your own
+    /// Tenant name or id; defaults to your own
     pub tenant: Option<String>,
-    /// The first day, as in 2026-12-01; the first of the month unless you say
+    /// First day, e.g. 2026-12-01; defaults to the first of the month
     #[arg(long, value_name = "DAY", value_parser = parse_day)]
     pub from: Option<String>,
-    /// The last day; today unless you say
+    /// Last day; defaults to today
     #[arg(long, value_name = "DAY", value_parser = parse_day)]
     pub to: Option<String>,
-    /// Print a table with commas, for a spreadsheet
+    /// Print CSV
     #[arg(long)]
     pub csv: bool,
 }

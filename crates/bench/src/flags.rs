@@ -9,12 +9,12 @@ use clap::{Args, Subcommand, ValueEnum};
 use hay_common::units::{parse_duration, parse_size};
 use hay_server::standalone::{FileEngineFlag, IndexFlag, LayoutFlag};
 
-/// What is measured.
+/// The operation to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// Storing new objects.
+    /// Write new objects.
     Write,
-    /// Reading them, each verified.
+    /// Read and verify the objects.
     Read,
 }
 
@@ -28,89 +28,92 @@ Examples:
   hay bench --role filer=127.0.0.1:7181 --role master-1=127.0.0.1:7151 \\
       --role volume-server-1=127.0.0.1:7161
   hay bench --size 64MiB --count 60 --concurrency 4 --json
-  hay bench --peer http://127.0.0.1:8888/bench --peer-pid 4711       another store, in turn with this one
-  hay bench store --dir /mnt/disk/bench             the needle store alone, without a server: see `hay bench store --help`
-  hay bench sharing                                 what permissions add to reads: see `hay bench sharing --help`
-  hay bench large --size 4GiB                       large files up and down: see `hay bench large --help`
+  hay bench --peer http://127.0.0.1:8888/bench --peer-pid 4711       compare with another store
+  hay bench store --dir /mnt/disk/bench             the needle store, without a server
+  hay bench sharing                                 the cost of permission checks
+  hay bench large --size 4GiB                       large-file throughput
 
-Work and floor alternate in slices of at most 5 s. The floors are what the same machine can do without a store, in the
-same run, with the same load client:
-  read   a bare HTTP server that answers the same sizes from memory
-  write  the slower of a bare HTTP sink, and as many writers whose bytes are written and synced in groups into a
-         prewritten file in --floor-dir
-  both   beside these, bare gRPC between two processes: two calls for a read and three for a write of up to 1 MiB
-         (grpc_calls_ratio), a stream from 8 MiB on (grpc_stream_ratio)
-The ratio is the median over the pairs; a pair during which the host took more than 10 % of the CPU time away (steal) is
-repeated. Objects are random (see --compressible), all different, and removed at the end unless --keep."
+The benchmark alternates between Haystore and a baseline (the floor) in slices of at most 5 s. A floor
+does the same work without a store, on the same machine and with the same load client:
+  read   a bare HTTP server that serves objects of the same size from memory
+  write  the slower of a bare HTTP sink and a group commit by as many writers
+         to a prewritten file in --floor-dir
+  both   also bare gRPC between two processes: two calls per read and three per
+         write up to 1 MiB (grpc_calls_ratio), a stream from 8 MiB
+         (grpc_stream_ratio)
+
+The reported ratio is the median over all pairs of slices. A pair with more than 10% CPU steal is
+repeated. Objects are distinct and random (see --compressible), and are deleted at the end unless you
+pass --keep."
 )]
 pub struct BenchArgs {
-    /// A part of Haystore alone.
+    /// Benchmarks a single component instead.
     #[command(subcommand)]
     pub part: Option<BenchPart>,
-    /// Bytes of an object
+    /// Object size
     #[arg(long, default_value = "4KiB", value_parser = parse_size, value_name = "SIZE")]
     pub size: u64,
-    /// Objects that shrink to about a third when they are compressed, in place of random ones
+    /// Use objects that compress to about a third of their size, instead of random data
     #[arg(long)]
     pub compressible: bool,
-    /// Objects to store, and to read; at least one for each worker in each pair
+    /// Number of objects to write and read; at least one per worker per pair
     #[arg(long, default_value = "100000", value_name = "N")]
     pub count: NonZeroU64,
-    /// Requests in work at once, each on a connection of its own
+    /// Number of concurrent requests, each on its own connection
     #[arg(long, default_value = "16", value_name = "N")]
     pub concurrency: NonZeroUsize,
-    /// What to measure
+    /// Operations to measure
     #[arg(long, value_enum, value_delimiter = ',', default_value = "write,read", value_name = "MODES")]
     pub mode: Vec<Mode>,
-    /// How much is measured.
+    /// Number and length of the slices.
     #[command(flatten)]
     pub pairing: PairArgs,
-    /// A directory on the file system of the server's data. Default: that of the credentials file
+    /// Directory on the same file system as the server's data; defaults to the credentials file's directory
     #[arg(long, value_name = "DIR")]
     pub floor_dir: Option<PathBuf>,
-    /// Threads of the load client. Default: half of the CPUs
+    /// Number of load client threads; defaults to half the CPUs
     #[arg(long, value_name = "N")]
     pub client_threads: Option<NonZeroUsize>,
-    /// The stored directory for the objects. Default: a new one in the root
+    /// Remote directory for the objects; defaults to a new one under /
     #[arg(long, value_name = "PATH")]
     pub prefix: Option<String>,
-    /// The operations port of another process of the cluster: its CPU and its syncs count too
+    /// Name and operations address of another cluster process whose CPU time and syncs should be included
     #[arg(long, value_name = "NAME=ADDR", value_parser = parse_role)]
     pub role: Vec<NamedRole>,
-    /// Another store to measure in turn: a URL below which it takes PUT and answers GET. What is stored there stays
+    /// Base URL of another store to compare with, using PUT and GET. Objects written there are not deleted
     #[arg(long, value_name = "URL")]
     pub peer: Option<String>,
-    /// The process of that store, for its CPU
+    /// Process id of that store, to measure its CPU time
     #[arg(long, value_name = "PID", requires = "peer")]
     pub peer_pid: Option<u32>,
-    /// Leave the objects there
+    /// Keep the objects afterwards
     #[arg(long)]
     pub keep: bool,
 }
 
-/// Flags of all that is held against a floor.
+/// Flags shared by the benchmarks that compare against a baseline.
 #[derive(Debug, Clone, Args)]
 pub struct PairArgs {
-    /// Pairs of work and floor, at least 5
+    /// Number of benchmark and baseline pairs, at least 5
     #[arg(long, default_value = "5", value_name = "N", value_parser = clap::value_parser!(u32).range(5..=1000))]
     pub pairs: u32,
-    /// The longest slice, at most 5s
+    /// Maximum length of a slice, up to 5s
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
     pub slice: Duration,
 }
 
-/// What can be measured by itself.
+/// The component benchmarks.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BenchPart {
-    /// Measure the needle store of a volume server: its memory, its files, its speed
+    /// Measure the memory use, disk use and speed of a volume server's needle store
     Store(StoreBenchArgs),
-    /// Measure the metadata of a filer: its memory, its files, its speed
+    /// Measure the memory use, disk use and speed of a filer's metadata engine
     Paths(PathsBenchArgs),
-    /// Measure how soon a filer knows whether somebody may see a file
+    /// Measure the latency of permission checks
     Auth(AuthBenchArgs),
-    /// Measure on a server what permissions and the audit log add to reads, and an import
+    /// Measure the overhead of permissions and auditing on reads, and the speed of an import
     Sharing(SharingBenchArgs),
-    /// Measure on a server how fast large files go up and down, by one connection and by several
+    /// Measure upload and download throughput of large files, over one and several connections
     Large(LargeBenchArgs),
 }
 
@@ -119,34 +122,36 @@ pub enum BenchPart {
 #[command(after_help = "\
 Examples:
   hay bench large --size 4GiB --pairs 2
-  hay bench large --size 512MiB --json              beside a server whose data are in memory, too
+  hay bench large --size 512MiB --json              small enough for a server with data in memory
 
-Random bytes go up and down again, each time other ones: by one connection as one file, by several as many files, and as one file in
-chunks on its way up and in ranges on its way down. What comes is compared. In turn with that the same machine moves as many bytes
-without a store:
-  sha256  hashes them on one core
-  copy    copies them into a new file in --dir and syncs it
-  http    sends them to a bare HTTP server, or takes them from one
-  loop    sends them to one that hashes, writes and syncs them
-An upload is held against the slowest of the first three, and against the loop, which does all of it; a download against http. The ratio
-is the median over the pairs; a pair during which the host took more than 10 % of the CPU time away (steal) is repeated.
+Uploads fresh random data, downloads it and verifies it: as one file over one connection, as one file per
+connection, and as one file in parallel chunks and ranges. These runs alternate with baselines (floors)
+that process as many bytes without a store:
+  sha256  hash them on one core
+  copy    copy them to a new file in --dir and sync it
+  http    send them to, or receive them from, a bare HTTP server
+  loop    send them to a server that hashes, writes and syncs them
 
-Client and server share the machine's cores, here as with the floors. So the CPU time of both is told for each GiB: where the cores are
-busy it is what decides.")]
+Uploads are compared with the slowest of the first three, and with loop. Downloads are compared with
+http. The reported ratio is the median over all pairs. A pair with more than 10% CPU steal is repeated.
+
+Client and server share the machine's cores, as they do in the baselines. Their CPU time per GiB is
+therefore reported too, since it limits throughput when the cores are saturated.")]
 pub struct LargeBenchArgs {
-    /// Bytes that go each time, in all files together
+    /// Total bytes per transfer, across all files
     #[arg(long, default_value = "1GiB", value_parser = parse_size, value_name = "SIZE")]
     pub size: u64,
-    /// Connections at once; several numbers are measured one after the other
+    /// Number of concurrent connections; each listed value is measured separately
     #[arg(long, value_delimiter = ',', default_value = "1,8", value_name = "N")]
     pub streams: Vec<NonZeroUsize>,
-    /// Pairs of work and floors
+    /// Number of benchmark and baseline pairs
     #[arg(long, default_value = "5", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub pairs: u32,
-    /// A directory on the file system of the server's data, for the floors' files. Default: that of the credentials file
+    /// Directory for the baselines' files, on the same file system as the server's data; defaults to the
+    /// credentials file's directory
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Threads of the load client. Default: half of the CPUs
+    /// Number of load client threads; defaults to half the CPUs
     #[arg(long, value_name = "N")]
     pub client_threads: Option<NonZeroUsize>,
 }
@@ -158,26 +163,31 @@ Examples:
   hay bench auth --dir /mnt/disk/bench
   hay bench auth --dir /mnt/disk/bench --tuples 10000000 --json
 
-No server runs: the metadata that a filer opens are opened in this process, on files of their own, which are removed at the end unless
---keep. They are loaded with users, files and tuples, as many users in a tenant as it may have. Then it is found out, one time after the
-other, whether somebody may see a file: where it was granted to himself, where the outermost of five folders around it was, where a
-group that holds a group that holds his group has it, and where a group with ten thousand users has it. All of them may.
+No server is needed. The filer's metadata engine runs in this process on temporary files, which are
+deleted at the end unless you pass --keep. It is loaded with users, files and permission tuples, with the
+maximum number of users per tenant. The benchmark then runs read permission checks one at a time, all of
+which succeed, for grants:
+  - directly to the user
+  - on a directory five levels above the file
+  - through three nested groups
+  - to a group of 10,000 users
 
-In turn with that the rows without which nobody can say so are looked up in a bare RocksDB, one by one, on the same files.")]
+The baseline looks up the minimum set of rows for each check, one by one, in a bare RocksDB on the same
+files.")]
 pub struct AuthBenchArgs {
-    /// A directory that is empty, or not there yet, on the disk that is to be measured
+    /// New or empty directory on the disk to measure
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// Tuples that are stored, about
+    /// Approximate number of tuples to store
     #[arg(long, default_value = "1000000", value_name = "N")]
     pub tuples: NonZeroU64,
-    /// Checks of each kind
+    /// Number of checks of each kind
     #[arg(long, default_value = "100000", value_name = "N")]
     pub count: NonZeroU64,
-    /// Memory for the engine's block cache, in MiB
+    /// Size of the engine's block cache, in MiB
     #[arg(long, default_value = "64", value_name = "MIB")]
     pub cache_size_mb: NonZeroUsize,
-    /// Leave the files there, in DIR/volumes
+    /// Keep the files afterwards, in DIR/volumes
     #[arg(long)]
     pub keep: bool,
 }
@@ -189,27 +199,28 @@ Examples:
   hay bench sharing
   hay bench sharing --concurrency 64 --entries 100000 --json
 
-Takes an administrator's token. It makes two tenants, and removes them at the end. Files of 4 KiB are read with the key of the tenant
-whose they are, and in turn with that
-  granted  by one of its users, whom the folder was granted to
-  guest    by the other tenant, granted it as well; the audit log tells of each file once an hour
-  told     the same with a new key each time: each reading is told before its first byte
-What that adds is the median over the pairs; a pair during which the host took more than 10 % of the CPU time away (steal) is
-repeated. Then the other tenant imports a folder.")]
+Requires an administrator's token. The benchmark creates two tenants and deletes them at the end. The
+baseline reads 4 KiB files with the owning tenant's key. It alternates with reads by:
+  granted  a user of that tenant with a grant on the directory
+  guest    the other tenant, with a grant; each file is audited once an hour
+  told     the same with a new key each time, so every read is audited first
+
+The reported overhead is the median over all pairs. A pair with more than 10% CPU steal is repeated.
+Finally, the other tenant imports a directory.")]
 pub struct SharingBenchArgs {
-    /// Files that are read
+    /// Number of files to read
     #[arg(long, default_value = "20000", value_name = "N")]
     pub count: NonZeroU64,
-    /// Requests in work at once, each on a connection of its own
+    /// Number of concurrent requests, each on its own connection
     #[arg(long, default_value = "64", value_name = "N")]
     pub concurrency: NonZeroUsize,
-    /// Files that are imported
+    /// Number of files to import
     #[arg(long, default_value = "100000", value_name = "N")]
     pub entries: NonZeroU64,
-    /// How much is measured.
+    /// Number and length of the slices.
     #[command(flatten)]
     pub pairing: PairArgs,
-    /// Threads of the load client. Default: half of the CPUs
+    /// Number of load client threads; defaults to half the CPUs
     #[arg(long, value_name = "N")]
     pub client_threads: Option<NonZeroUsize>,
 }
@@ -223,34 +234,38 @@ Examples:
       --count 10000000 --cache-size-mb 4 --json
   hay bench paths --dir /mnt/disk/bench --only commits
 
-No server runs: the engine that a filer opens is opened in this process, on files of its own, which are removed at the end unless
---keep. It is loaded with the rows that puts of files of one chunk leave, a million of them in one directory, and takes the last
-200,000 one by one. Then paths are looked up as a GET does it, and the directory is listed; another one, of 100,000 files, is
-renamed. The log of a filer and its syncs are left out of all that. Then a filer commits puts of 16 and 64 clients with its log, in
-turn with a bare RocksDB that syncs as many bytes for each.")]
+No server is needed. The filer's metadata engine runs in this process on temporary files, which are
+deleted at the end unless you pass --keep.
+
+The engine part loads the rows of single-chunk files, a million of them in one directory, and writes the
+last 200,000 one at a time. It then resolves paths as a GET does, lists that directory, and renames
+another of 100,000 files. This part excludes the Raft log and its syncs.
+
+The commits part runs a filer with its log, committing uploads from 16 and 64 clients. Its baseline is a
+bare RocksDB that syncs as many bytes per commit.")]
 pub struct PathsBenchArgs {
-    /// A directory that is empty, or not there yet, on the disk that is to be measured
+    /// New or empty directory on the disk to measure
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// The engine, as `hay filer --path-index-mode`
+    /// Storage engine, as in `hay filer --path-index-mode`
     #[arg(long, value_enum, default_value = "rocksdb")]
     pub mode: FileEngineFlag,
-    /// Whether each tenant has files of its own, as `hay filer --path-index-layout`
+    /// Whether each tenant has separate database files, as in `hay filer --path-index-layout`
     #[arg(long, value_enum, default_value = "shared")]
     pub layout: LayoutFlag,
-    /// Paths that are stored
+    /// Number of paths to store
     #[arg(long, default_value = "1000000", value_name = "N")]
     pub count: NonZeroU64,
-    /// Memory for the engine's block cache, in MiB
+    /// Size of the engine's block cache, in MiB
     #[arg(long, default_value = "64", value_name = "MIB")]
     pub cache_size_mb: NonZeroUsize,
-    /// Measure one part of it alone
+    /// Run only this part of the benchmark
     #[arg(long, value_enum, value_name = "PART")]
     pub only: Option<PathsPart>,
-    /// How much the commits are measured.
+    /// Number and length of the slices of the commit benchmark.
     #[command(flatten)]
     pub pairing: PairArgs,
-    /// Leave the files there, in DIR/volumes
+    /// Keep the files afterwards, in DIR/volumes
     #[arg(long)]
     pub keep: bool,
 }
@@ -258,9 +273,9 @@ pub struct PathsBenchArgs {
 /// A part of `hay bench paths`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PathsPart {
-    /// The engine with its paths, without a log.
+    /// The storage engine alone, without the Raft log.
     Engine,
-    /// Commits of a filer with its log.
+    /// Filer commits, including the Raft log.
     Commits,
 }
 
@@ -273,60 +288,63 @@ Examples:
   hay bench store --dir /mnt/disk/bench
   hay bench store --dir /mnt/disk/bench --needles 100000000 --json > store.json
 
-`hay bench store --help` says what is measured, and what it is held against.",
+See `hay bench store --help` for the measurements and their baselines.",
     after_long_help = "\
 Examples:
   hay bench store --dir /mnt/disk/bench
   hay bench store --dir /mnt/disk/bench --needles 100000000 --json > store.json
   hay bench store --dir /mnt/disk/bench --needles 100000 --size 4KiB --slice 5s
 
-No server runs: the store that a volume server opens is opened in this process, on files of its own. Those are removed at the
-end unless --keep. How much room that takes is said first, and where there is less nothing is begun.
+No server is needed. The volume server's needle store runs in this process on temporary files, which are
+deleted at the end unless you pass --keep. The benchmark first prints the disk space it needs, and does
+not start if less is free.
 
-What is measured, in this order:
-  memory   by how much the process grows for each needle while volumes take needles, and once they are sealed. The
-           allocator is told to give back what is free before it is looked at
-  disk     bytes for each needle beyond its data: of the records alone, and with the index
-  lookups  how often the disk is read for each get, and how many lookups of needles that are not there read anything
-  open     how long a start takes, with nothing in the page cache
-  gets     of needles that are in the page cache, and of needles that are not, by 1, 16 and 64 at once; the floor is a bare
-           pread at the same offsets
-  appends  by one caller that brings many needles at a time, and by 16 and 64 with one each; synced, and not. The floors
-           write the same bytes into a file that is there already: one writer by itself, several through a bare group commit
+Measurements, in order:
+  memory   process growth per needle, for writable and for sealed volumes,
+           after the allocator has released free memory
+  disk     overhead per needle, with and without the index
+  lookups  disk reads per get, and how many lookups of absent needles read
+           the disk
+  open     startup time with a cold page cache
+  gets     reads with a warm and a cold page cache, by 1, 16 and 64 callers;
+           the baseline is a bare pread at the same offsets
+  appends  batches from one caller, and single needles from 16 and 64 callers,
+           with and without sync; the baseline writes the same bytes to an
+           existing file, with a bare group commit for concurrent callers
 
-Work and floor alternate, and their ratio is the median over the pairs, as with `hay bench`. Pairs during which the host took
-more than 10 % of the CPU time away (steal) are repeated."
+As in `hay bench`, the store alternates with its baseline (the floor), and the reported ratio is the
+median over all pairs. A pair with more than 10% CPU steal is repeated."
 )]
 pub struct StoreBenchArgs {
-    /// A directory that is empty, or not there yet, on the disk that is to be measured
+    /// New or empty directory on the disk to measure
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// Needles that the store is filled with
+    /// Number of needles to store
     #[arg(long, default_value = "10000000", value_name = "N")]
     pub needles: NonZeroU64,
-    /// Bytes of the longest needles; the others have up to 7 less, because records are padded to a multiple of 8
+    /// Size of the largest needles; others are up to 7 bytes smaller, because records are padded to 8 bytes
     #[arg(long, default_value = "100", value_parser = parse_size, value_name = "SIZE")]
     pub size: u64,
-    /// Where the index is kept, as `hay volume-server --needle-index`
+    /// Where to keep the needle index, as in `hay volume-server --needle-index`
     #[arg(long, value_enum, default_value = "memory")]
     pub index: IndexFlag,
-    /// Memory for blocks of an index that is on disk, in MiB
+    /// Block cache size of an on-disk index, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
     pub index_cache_mb: u32,
-    /// How much is measured.
+    /// Number and length of the slices.
     #[command(flatten)]
     pub pairing: PairArgs,
-    /// Leave the filled volumes there, in DIR/volumes
+    /// Keep the volumes afterwards, in DIR/volumes
     #[arg(long)]
     pub keep: bool,
 }
 
-/// A process of a cluster and where it tells its figures.
+/// A cluster process and the address of its metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedRole {
-    /// What it is called in the report.
+    /// The name shown in the report.
     pub name: String,
-    /// Its `--operations`.
+    /// The process's `--operations` address.
     pub operations: SocketAddr,
 }
 
@@ -336,41 +354,42 @@ fn parse_role(text: &str) -> Result<NamedRole, String> {
     Ok(NamedRole { name: name.to_owned(), operations: operations.parse().map_err(|_| bad())? })
 }
 
-/// Which floor a process plays.
+/// The baseline that a child process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum FloorKind {
-    /// A bare HTTP server: GET from memory, PUT into nothing.
+    /// A bare HTTP server that serves GETs from memory and discards PUTs.
     Http,
-    /// A bare gRPC server: calls and streams, from memory and into nothing.
+    /// A bare gRPC server with unary and streaming calls; it serves from memory and discards writes.
     Grpc,
-    /// Writers, pwrite and fdatasync in groups.
+    /// Concurrent writers with a group commit of pwrite and fdatasync.
     Sync,
-    /// A bare HTTP server for large files: some are dropped, some are hashed and written.
+    /// A bare HTTP server for large files, which it either discards or hashes and writes.
     Large,
 }
 
-/// `hay bench-floor`, started by `hay bench`. Tells its address on stdout, ends when stdin does.
+/// `hay bench-floor`, a child process of `hay bench`. Prints its address on stdout and exits when stdin
+/// closes.
 #[derive(Debug, Clone, Args)]
 pub struct FloorArgs {
-    /// Which floor.
+    /// The baseline to run.
     #[arg(value_enum)]
     pub kind: FloorKind,
-    /// Bytes of an object.
+    /// Object size in bytes.
     #[arg(long)]
     pub size: u64,
-    /// The seed of the contents.
+    /// Seed for generating the contents.
     #[arg(long, default_value_t = 0)]
     pub seed: u64,
-    /// Whether they can be compressed.
+    /// Generate compressible contents.
     #[arg(long)]
     pub compressible: bool,
-    /// Server threads.
+    /// Number of server threads.
     #[arg(long, default_value = "1")]
     pub threads: NonZeroUsize,
-    /// Writers (sync).
+    /// Number of writers (sync).
     #[arg(long, default_value = "1")]
     pub writers: NonZeroUsize,
-    /// Where files go (sync, large).
+    /// Directory for temporary files (sync, large).
     #[arg(long)]
     pub dir: Option<PathBuf>,
 }

@@ -1,8 +1,8 @@
-//! The data directory as a whole: one process at a time, one format, one administrator's token.
+//! The top level of a data directory: its lock, format version and administrator credentials.
 //!
 //! ```text
 //! DIR/lock               held while a server runs
-//! DIR/format             what this build reads and writes
+//! DIR/format             format version of the directory
 //! DIR/cluster.key        cluster id and signing key, 0600
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/master  DIR/volume  DIR/filer
@@ -19,74 +19,69 @@ use sha2::{Digest, Sha256};
 
 use crate::limits::FREE_SPACE_RESERVE_PART;
 
-/// The format of a data directory that this build reads and writes.
+/// The data directory format version that this build reads and writes.
 const FORMAT: u32 = 1;
-/// Stands behind the format until the first start is through: a crash before that leaves a directory that may lack
-/// parts, one after it leaves a directory whose missing parts were lost.
+/// Follows the version in the `format` file until the first startup completes. While it is present, missing
+/// parts were never created; afterwards, they were lost.
 const STARTING: &str = " starting";
-/// Files of two lines.
+/// Size limit for the `format` and credentials files, which have at most two lines.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Why a directory can't be served from.
+/// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error("{} is in use by another server: stop it first, or name another directory with --dir", .0.display())]
     InUse(PathBuf),
-    /// Files, but none of ours.
+    /// The directory is not empty and is not a Haystore data directory.
     #[error(
         "{} holds files but no Haystore: name an empty or new directory with --dir (nothing was changed)", .0.display()
     )]
     Foreign(PathBuf),
-    /// Written by another version.
+    /// The directory has a different format version.
     #[error(
         "{} has format {found}, this build reads format {FORMAT}: {}", .dir.display(),
         if *.found > FORMAT { "it was written by a newer Haystore; use that one" }
         else { "it was written by an early Haystore; read it with that one and store it anew" }
     )]
     OtherFormat {
-        /// The directory.
         dir: PathBuf,
-        /// What stands in its `format` file.
+        /// The version in its `format` file.
         found: u32,
     },
-    /// A file of the directory does not say what it should.
+    /// A file or subdirectory is missing or malformed.
     #[error("{} is damaged: {what}", .path.display())]
     Damaged {
-        /// Which file.
         path: PathBuf,
-        /// In what way.
         what: String,
     },
-    /// The file with the administrator's token is gone.
+    /// The credentials file with the administrator's token is missing.
     #[error(
         "{} is missing and only its token's hash is kept: put the file back, or start once with --new-token",
         .0.display()
     )]
     NoCredentials(PathBuf),
-    /// The disk did not do it.
+    /// A disk operation failed.
     #[error("{}: {source}", .path.display())]
     Io {
-        /// Which file.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
 }
 
-/// A data directory that this process holds.
+/// A data directory locked by this process.
 pub struct DataDirectory {
     path: PathBuf,
-    /// No first start has come through yet.
+    /// True until the first startup has completed.
     new: bool,
     _lock: Box<dyn DirLock>,
 }
 
 impl DataDirectory {
-    /// Creates or takes the directory.
+    /// Creates the directory if necessary and locks it.
     ///
     /// # Errors
-    /// See [`DirectoryError`]. A directory that is refused is left as it was, but for a `lock` file.
+    /// See [`DirectoryError`]. A rejected directory is left unchanged, except for a `lock` file.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, DirectoryError> {
         let io = |source| DirectoryError::Io { path: path.to_owned(), source };
         disk.create_dir_all(path).map_err(io)?;
@@ -115,7 +110,7 @@ impl DataDirectory {
                     return Err(DirectoryError::Foreign(path.to_owned()));
                 }
                 atomic_publish(disk, &format, format!("{FORMAT}{STARTING}\n").as_bytes()).map_err(io)?;
-                // The directory's own name must last as well.
+                // Make the directory's own entry durable too.
                 let above = path.canonicalize().map_err(io)?;
                 if let Some(above) = above.parent() {
                     disk.sync_dir(above).map_err(io)?;
@@ -126,11 +121,11 @@ impl DataDirectory {
         Ok(Self { path: path.to_owned(), new, _lock: lock })
     }
 
-    /// The directory of a role, which is made at the first start and never again: one that is missing later was lost,
-    /// and an empty one in its place would hide that.
+    /// Returns the subdirectory of a role, creating it only during the first startup. Recreating it later
+    /// would hide the loss of its data.
     ///
     /// # Errors
-    /// When it is missing, or can't be made.
+    /// Fails if it cannot be created, or if it is missing or empty after the first startup.
     pub fn role(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join(name);
         let io = |source| DirectoryError::Io { path: path.clone(), source };
@@ -149,10 +144,7 @@ impl DataDirectory {
         Ok(path)
     }
 
-    /// The first start is through.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Records that the first startup has completed.
     pub fn complete(&mut self, disk: &dyn Disk) -> Result<(), DirectoryError> {
         if self.new {
             let path = self.path.join("format");
@@ -163,21 +155,18 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Whether no first start has come through yet.
+    /// Whether the first startup has yet to complete.
     pub fn is_new(&self) -> bool {
         self.new
     }
 
-    /// A path below it.
     pub fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 }
 
-/// How much of the disk below `path` is to stay free: as `told`, or what is usual for one of its size.
-///
-/// # Errors
-/// Those of the disk.
+/// Returns the free-space reserve in bytes for the disk that holds `path`: `told` if it was configured, or
+/// else the default for the disk's size.
 pub fn reserve(disk: &dyn Disk, path: &Path, told: Option<u64>) -> Result<u64, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     match told {
@@ -190,22 +179,24 @@ fn usual_reserve(total_bytes: u64) -> u64 {
     FREE_SPACE_RESERVE_BYTES.max(total_bytes / FREE_SPACE_RESERVE_PART)
 }
 
-/// What stands in `credentials.toml`.
+/// The contents of `credentials.toml`.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Credentials {
-    /// `http://HOST:PORT`; several gateways of one cluster with commas.
+    /// `http://HOST:PORT`, or a comma-separated list of gateways of one cluster.
     pub server: String,
-    /// The administrator's bearer token. No `Debug` shows it.
+    /// The administrator's bearer token. The struct omits `Debug` to keep it out of logs.
     pub token: String,
 }
 
 impl Credentials {
-    /// Those of a directory, for the server at `server`, which may have changed since; made anew at the first start and
-    /// where `renew` asks for it. Also whether they were made now: a token that was found may have been revoked since, and must not be made
-    /// known once more.
+    /// Loads the directory's credentials and updates their address to `server`. If the file is missing,
+    /// generates a token on the first startup or if `renew` is set.
+    ///
+    /// Also returns whether the token is new. An existing token may have been revoked and must not be
+    /// registered again.
     ///
     /// # Errors
-    /// When they are lost, or the disk fails.
+    /// Fails if the file was lost or on an I/O error.
     pub fn of_directory(
         disk: &dyn Disk,
         directory: &DataDirectory,
@@ -223,22 +214,22 @@ impl Credentials {
         Ok((credentials, is_new))
     }
 
-    /// A new token of 256 random bits.
+    /// Generates a token from 256 random bits.
     pub fn generate(server: &str, random: &dyn Random) -> Self {
         let mut secret = [0; 32];
         random.fill(&mut secret);
         Self::of_secret(server, secret)
     }
 
-    /// The token that is made of 256 secret bits.
+    /// Builds the token for a 256-bit secret.
     pub fn of_secret(server: &str, secret: [u8; 32]) -> Self {
         Self { server: server.to_owned(), token: format!("hay_{}", hex::encode(secret)) }
     }
 
-    /// Reads the file, or `None` where there is none.
+    /// Reads the file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// When it can't be read or understood; the message shows nothing of its content.
+    /// Fails if the file is unreadable or malformed. The error never includes its contents.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, DirectoryError> {
         let Some(text) = read_small(disk, path)? else { return Ok(None) };
         toml::from_str(&text).map(Some).map_err(|_| DirectoryError::Damaged {
@@ -247,17 +238,14 @@ impl Credentials {
         })
     }
 
-    /// Writes the file, mode 0600, whole or not at all.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Writes the file atomically, with mode 0600.
     pub fn store(&self, disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {
         let io = |source| DirectoryError::Io { path: path.to_owned(), source };
         let text = toml::to_string(self).map_err(|e| io(io::Error::other(e)))?;
         atomic_publish(disk, path, text.as_bytes()).map_err(io)
     }
 
-    /// What the filer knows the token by.
+    /// The token's SHA-256, by which the filer looks it up.
     pub fn token_hash(&self) -> [u8; 32] {
         Sha256::digest(self.token.as_bytes()).into()
     }

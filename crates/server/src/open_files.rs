@@ -1,15 +1,16 @@
-//! The kernel's limit on open files, which is low where nobody raised it.
+//! Reads and raises the process's limit on open files, which is low by default.
 
 use hay_common::limits::HTTP_CONNECTIONS_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// How many connections a gateway may take: never so many that nothing is left for the files of volumes, and for calls to other processes.
+/// Maximum number of client connections for a gateway. Leaves half of the file descriptors for volume files
+/// and internal RPC.
 pub fn connections() -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(files / 2).unwrap_or(usize::MAX).min(HTTP_CONNECTIONS_MAX)
 }
 
-/// Raises the soft limit to `wanted` or to the hard limit, whichever is lower, and returns what it is now.
+/// Raises the soft limit to `wanted` or the hard limit, whichever is lower. Returns the resulting limit.
 pub fn raise(wanted: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let now = limit.current.unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! A server's process: logs, open files, the runtime.
+//! Sets up a server process: logging, the open-file limit and the async runtime.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,10 +11,11 @@ use hay_proto::rpc::RequestContext;
 use crate::open_files;
 use crate::standalone::LogFormatFlag;
 
-/// Threads for blocking calls: RocksDB reads that miss the cache, disk reads that miss the page cache, hashing.
+/// Threads for blocking calls: RocksDB reads that miss the cache, disk reads that miss the page cache,
+/// hashing.
 const BLOCKING_THREADS_MAX: usize = 64;
 
-/// How long calls that block may go on after the end.
+/// How long shutdown waits for blocking calls to finish.
 const BLOCKING_END_WAIT: Duration = Duration::from_secs(2);
 
 /// Runs `serve` on `workers` threads.
@@ -38,7 +39,7 @@ pub fn run(
         .build()
         .context("the runtime did not start")?;
     let ended = runtime.block_on(serve);
-    // What a start that was broken off still reads or checks is not waited for; all else has ended before.
+    // Only reads and checks of an interrupted startup can still be running, and they can be abandoned.
     runtime.shutdown_timeout(BLOCKING_END_WAIT);
     ended
 }

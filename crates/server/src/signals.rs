@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM.
+//! Handles SIGINT and SIGTERM for graceful shutdown.
 
 use std::future::Future;
 use std::io;
@@ -10,22 +10,22 @@ use anyhow::Context;
 use hay_common::clock::SharedClock;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals of one kind that come closer together are one wish: a terminal sends SIGINT to a whole group of processes,
-/// and one of the group may pass it on.
+/// Repeats of a signal within this interval count as one. A terminal sends SIGINT to a whole process group,
+/// and another member of the group may forward it.
 const SAME_WISH: Duration = Duration::from_secs(1);
 
-/// Waits for the signals that end a server.
+/// Listens for the signals that stop a server.
 pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
     heard: Heard,
     clock: SharedClock,
-    /// Somebody waits for them.
+    /// Set once `wait` has been called.
     is_awaited: Arc<AtomicBool>,
 }
 
 impl Stop {
-    /// From now on these signals no longer end the process by themselves.
+    /// Installs the handlers, so that these signals no longer terminate the process.
     pub fn listen(clock: SharedClock) -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -36,16 +36,14 @@ impl Stop {
         })
     }
 
-    /// The signals for as long as nobody has called [`Stop::wait`]: a start may take long.
-    ///
-    /// # Errors
-    /// As [`Stop::listen`].
+    /// Returns a listener that handles signals until [`Stop::wait`] is first called, so that a slow startup
+    /// can be interrupted.
     pub fn early(&self) -> anyhow::Result<Early> {
         let signals = Self::listen(self.clock.clone()).context("signals can't be received")?;
         Ok(Early { signals, is_awaited: self.is_awaited.clone() })
     }
 
-    /// The name of the first one; called again, of one that insists.
+    /// Waits for a stop signal and returns its name. A second call waits for a deliberate repeat.
     pub async fn wait(&mut self) -> &'static str {
         self.is_awaited.store(true, Ordering::SeqCst);
         loop {
@@ -67,10 +65,7 @@ pub struct Early {
 }
 
 impl Early {
-    /// `work`, unless a signal comes before it waits for signals itself.
-    ///
-    /// # Errors
-    /// Those of `work`, or that a signal came.
+    /// Runs `work`, but fails if a signal arrives before `work` starts waiting for signals itself.
     pub async fn or<T>(mut self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
         let signal = async {
             let signal = self.signals.wait().await;
@@ -81,13 +76,13 @@ impl Early {
         };
         tokio::select! {
             ended = work => ended,
-            // It leaves nothing behind that the next start could not go on from.
+            // The next startup can recover from an interruption at any point.
             signal = signal => anyhow::bail!("{signal} while it started; the next start recovers"),
         }
     }
 }
 
-/// What came so far, by the monotonic clock.
+/// Monotonic time at which each kind of signal first arrived.
 #[derive(Default)]
 struct Heard {
     interrupt: Option<Duration>,
@@ -95,9 +90,9 @@ struct Heard {
 }
 
 impl Heard {
-    /// Whether a signal says something new: the first of all does, and after it one whose own kind came a while ago.
-    /// The other kind may be the same wish on another way, as when `make run` is interrupted and its script ends what
-    /// it started.
+    /// Whether a signal is a new request to stop. The first signal is; a later one is only if its own kind
+    /// first arrived at least `SAME_WISH` ago. The other kind may be the same request by another route, as
+    /// when an interrupted `make run` terminates its children.
     fn counts(&mut self, interrupt: bool, now: Duration) -> bool {
         let first = self.interrupt.is_none() && self.terminate.is_none();
         let own = if interrupt { &mut self.interrupt } else { &mut self.terminate };
@@ -115,7 +110,7 @@ mod tests {
         let at = Duration::from_millis;
         let mut heard = Heard::default();
         assert!(heard.counts(true, at(0)));
-        // The script of `make run` passes the end on, however late.
+        // The `make run` script forwards the stop as SIGTERM, possibly much later.
         assert!(!heard.counts(false, at(3)));
         assert!(!heard.counts(true, at(900)));
         assert!(heard.counts(true, at(1000)), "pressed again");

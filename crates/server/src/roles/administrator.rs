@@ -1,7 +1,8 @@
-//! The administrator's token in a filer's `DIR/credentials.toml`, and how the filers come to know it.
+//! Creates the administrator's token in a filer's `DIR/credentials.toml` and registers it with the filers.
 //!
-//! Several filers start at once, and each of them may be the one whose directory an operator looks into. So the first token
-//! follows from the cluster's key: all come to the same one without a word. The file is written once the token is good.
+//! Filers start concurrently, and an operator may take the file from any of them. The first token is
+//! therefore derived from the cluster key, so all filers agree on it without coordination. The file is
+//! written once the token is registered.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,26 +18,24 @@ use super::start::Environment;
 use crate::directory::{Credentials, DataDirectory, DirectoryError};
 use crate::standalone::FIRST_TENANT;
 
-/// What the first token is derived for.
+/// Key derivation label for the first token.
 const PURPOSE: &str = "the first administrator's token";
-/// Between two tries, while no filer leads.
+/// Retry interval while the filers have no leader.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
-/// An administrator's token and its file.
+/// An administrator's token and the file that holds it.
 pub struct Administrator {
     credentials: Credentials,
     path: PathBuf,
-    /// The file is there already.
+    /// Whether the file has already been written.
     written: bool,
-    /// The token is to be known although there are administrators.
+    /// Register the token even if administrators already exist.
     renew: bool,
 }
 
 impl Administrator {
-    /// The one in the file; else with `renew` a new one, or the one that follows from the cluster's key.
-    ///
-    /// # Errors
-    /// When the file can't be read or written.
+    /// Uses the token in the credentials file. Without that file, generates a random token if `renew` is set,
+    /// or else derives one from the cluster key.
     pub fn of_directory(
         env: &Environment,
         directory: &DataDirectory,
@@ -53,13 +52,14 @@ impl Administrator {
             None => Credentials::of_secret(gateway, env.key.derive(PURPOSE)),
         };
         if written {
-            // A new one is in its file before anybody knows it: a crash in between leaves one that the next start asks about.
+            // Store a new token before registering it. After a crash in between, the next startup checks the
+            // token and warns that it is unknown.
             credentials.store(disk, &path)?;
         }
         Ok(Self { credentials, path, written, renew })
     }
 
-    /// Has the filers know the token, as soon as one of them leads, and writes the file.
+    /// Registers the token as soon as the filers have a leader, then writes the file.
     pub async fn introduce(self, filer: Arc<Filer>, env: Introduction) {
         let known = loop {
             match self.ask(&filer, &env).await {
@@ -104,11 +104,11 @@ impl Administrator {
     }
 }
 
-/// What is needed to speak to the leader.
+/// Dependencies for registering the token with the leader.
 pub struct Introduction {
     pub disk: hay_common::disk::SharedDisk,
     pub clock: hay_common::clock::SharedClock,
     pub random: hay_common::random::SharedRandom,
-    /// Signs as a filer.
+    /// Signs calls with the filer role.
     pub signer: Signer,
 }

@@ -1,4 +1,5 @@
-//! A filer that would begin with no files where there are some: it is one of several and was not told of them, or its disk is lost or not mounted.
+//! Prevents a filer from starting with empty metadata in a cluster that already holds data. That happens if
+//! `--peers` is missing, or if the filer's disk is lost or not mounted.
 
 use std::time::Duration;
 
@@ -9,18 +10,15 @@ use hay_common::ids::VolumeId;
 use hay_common::limits::GROUP_PATIENCE;
 use hay_common::model::VolumeState;
 
-/// Between two looks, while volume servers come back.
+/// Polling interval while waiting for volume servers to report.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
-/// Refuses where the volumes hold contents: nobody would know their names. What can't be found out keeps nobody from starting, as the masters of a
-/// new cluster may come last.
-///
-/// # Errors
-/// Says what to do.
+/// Fails if the volumes hold contents, since an empty filer would have no paths for them. Succeeds if the
+/// answer is unavailable, because the masters of a new cluster may start last.
 pub async fn check(masters: &MasterClient) -> anyhow::Result<()> {
     let asked = async {
         loop {
-            // One page says enough: volumes that hold nothing are few.
+            // One page suffices, because few volumes are empty.
             let page = masters.volumes(VolumeId(0), 0).await?;
             if let Some(contents) = held(&page.volumes) {
                 return Ok::<_, Failure>(contents);
@@ -37,11 +35,11 @@ pub async fn check(masters: &MasterClient) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How many contents the volumes hold. `None`: not known yet. After a power loss a master leads before it has heard of what volume servers have, and
-/// calls every volume empty until then.
+/// Counts the needles in `volumes`. Returns `None` if that is not known yet: after a power loss, a master can
+/// become leader before the volume servers report, and lists their volumes as empty until then.
 fn held(volumes: &[VolumeInfo]) -> Option<u64> {
     let contents: u64 = volumes.iter().map(|volume| volume.needles).sum();
-    // What a server has reported is never without its superblock.
+    // A reported size is never zero, because it includes the superblock.
     let is_heard_of = |volume: &VolumeInfo| volume.size_bytes > 0 || volume.state == VolumeState::Creating;
     (contents > 0 || volumes.iter().all(is_heard_of)).then_some(contents)
 }

@@ -1,4 +1,5 @@
-//! Connections of a gRPC port: no more than there is room for, none that says nothing, and all of them can be cut.
+//! Accepts connections on a gRPC port, with a connection limit, a timeout for the first bytes, and forced
+//! close at shutdown.
 
 use std::future::Future;
 use std::io;
@@ -18,27 +19,28 @@ use tonic::transport::server::Connected;
 
 use crate::limits::{RPC_CONNECTIONS_MAX, RPC_FIRST_BYTES_TIMEOUT};
 
-/// After a failure to accept, which is about open files mostly.
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// One connection, and its place among those that there is room for.
+/// An accepted connection that holds a permit of the connection limit.
 pub struct Connection {
     stream: TcpStream,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Until its first bytes.
+    /// Timeout for the first bytes; `None` once they have arrived.
     silent: Option<Pin<Box<Sleep>>>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Connection {
-    /// Those that come to `listener`; further ones than [`RPC_CONNECTIONS_MAX`] wait in the kernel's queue. `cut` ends them.
+    /// Returns the stream of connections accepted on `listener`. Connections beyond [`RPC_CONNECTIONS_MAX`]
+    /// wait in the kernel's queue. Cancelling `cut` aborts all accepted connections.
     pub fn accepted(
         listener: TcpListener,
         cut: CancellationToken,
     ) -> impl Stream<Item = io::Result<Self>> + Send + 'static {
         let places = Arc::new(Semaphore::new(RPC_CONNECTIONS_MAX));
         futures::stream::unfold((listener, places, cut), |(listener, places, cut)| async move {
-            // Closed never: it lives as long as this stream.
+            // The semaphore is never closed, so this cannot fail.
             let place = places.clone().acquire_owned().await.ok()?;
             let stream = loop {
                 match listener.accept().await {

@@ -1,4 +1,5 @@
-//! Where the metadata's database is. Its address holds a password, so it comes from a file or the environment, and never from a flag.
+//! PostgreSQL connection settings. The URL contains a password, so it comes from a file or the environment,
+//! never from a flag.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -6,28 +7,28 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use hay_filer::PostgresAddress;
 
-/// Names the address itself.
+/// Environment variable that holds the URL.
 const VARIABLE: &str = "HAY_POSTGRES_URL";
-/// An address is one line.
+/// Size limit for the URL file, which has one line.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Flags of what keeps its metadata in PostgreSQL.
+/// Flags for keeping the metadata in PostgreSQL.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct PostgresFlags {
-    /// Where the metadata is in PostgreSQL: a file that says where the database is, as in
-    /// postgres://USER:PASSWORD@HOST/DATABASE?sslmode=require. Only its owner may read it. Without it HAY_POSTGRES_URL says so
+    /// File with the PostgreSQL URL, e.g. postgres://USER:PASSWORD@HOST/DATABASE?sslmode=require. It must be
+    /// readable only by its owner. Without this flag, the URL comes from HAY_POSTGRES_URL
     #[arg(long, value_name = "FILE", env = "HAY_POSTGRES_URL_FILE")]
     pub postgres_url_file: Option<PathBuf>,
-    /// Certificates (PEM) that vouch for the database, in place of those that the system trusts
+    /// CA certificates (PEM) for verifying the database server, instead of the system's
     #[arg(long, value_name = "FILE", env = "HAY_POSTGRES_CA")]
     pub postgres_ca: Option<PathBuf>,
 }
 
 impl PostgresFlags {
-    /// Where the database is. `plain_allowed`: although others could read what is said on the way.
+    /// Reads the database address. `plain_allowed` permits a remote connection without TLS.
     ///
     /// # Errors
-    /// Says what is missing, and never what the address is.
+    /// The error explains what is wrong but never includes the URL.
     pub fn address(&self, plain_allowed: bool) -> anyhow::Result<PostgresAddress> {
         let text = match &self.postgres_url_file {
             Some(path) => read(path)?,

@@ -30,95 +30,96 @@ Example:
   hay filer --dir ./filer --cluster-key ./cluster.key \\
       --masters 127.0.0.1:7001 --gateway http://127.0.0.1:8080
 
-Three filers, of which one may fail, on three machines:
+Three filers on three machines, tolerating one failure:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
       --insecure-no-tls --listen 10.0.0.21:7003 \\
       --gateway http://10.0.0.31:8080 \\
       --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
       --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003
 
-A group is formed once, when all of the list are there and none has been part of one.
+The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
 
-Any number of filers on one PostgreSQL, which belong to no group and keep nothing themselves:
+Any number of stateless filers can share one PostgreSQL database, without a Raft group:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
       --insecure-no-tls --listen 10.0.0.21:7003 --masters 10.0.0.1:7001 \\
       --path-index-mode postgres \\
       --postgres-url-file /etc/haystore/postgres.url
 
-The first start makes the tenant `default` and writes DIR/credentials.toml with its administrator's token: the same one on every filer.")]
+The first start creates the tenant `default` and writes its administrator's token to
+DIR/credentials.toml. The token is the same on every filer.")]
 pub struct FilerArgs {
-    /// The address of its gRPC port; port 0 takes a free one
+    /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7003", env = "HAY_LISTEN")]
     pub listen: SocketAddr,
-    /// The masters, all of them: they know where the contents of removed files are
+    /// Addresses of all masters, used to locate volumes
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     pub masters: Vec<String>,
-    /// Keep contents that no file has any more for so long before their room is given back
+    /// How long to keep unreferenced contents before garbage collection
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration, env = "HAY_GC_GRACE")]
     pub gc_grace: Duration,
-    /// Look this often for contents that several tenants have stored, and keep one copy of each
+    /// How often to merge identical contents stored by different tenants
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration, env = "HAY_MERGE_EVERY")]
     pub merge_every: Duration,
-    /// Let tenants count on each other's contents at once, in place of storing their own until those are merged. WARNING: by how long a PUT
-    /// takes a tenant can tell then whether another has the same file. Only where tenants trust each other
+    /// Deduplicate across tenants during upload instead of merging later. WARNING: upload latency then
+    /// reveals whether another tenant has a file. Use only if tenants trust each other
     #[arg(long, env = "HAY_DEDUP_ACROSS_TENANTS")]
     pub dedup_across_tenants: bool,
-    /// Keep the list of what changed for so long, for those who follow it (`hay watch`). The same for all filers
+    /// How long to keep the change feed (`hay watch`). Use the same value on all filers
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration, env = "HAY_CHANGES_KEPT")]
     pub changes_kept: Duration,
-    /// Keep the audit log for so long (`hay audit`). The same for all filers
+    /// How long to keep the audit log (`hay audit`). Use the same value on all filers
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_duration, env = "HAY_AUDIT_KEPT")]
     pub audit_kept: Duration,
-    /// Keep for so long what tenants used on each day (`hay usage report`). The same for all filers
+    /// How long to keep daily usage records (`hay usage report`). Use the same value on all filers
     #[arg(long, value_name = "TIME", default_value = "400d", value_parser = parse_duration, env = "HAY_USAGE_KEPT")]
     pub usage_kept: Duration,
-    /// Keep contents up to this size with the metadata until they are packed into volumes: one call and one sync for a small file. 0:
-    /// none. Only where as many filers may be lost as copies of a volume, and not on PostgreSQL
+    /// Stage contents up to this size in the metadata until they are packed into volumes, so a small write
+    /// takes one call and one sync; 0 disables. Applies only if the filers tolerate as many failures as a
+    /// volume does, and not on PostgreSQL
     #[arg(long, value_name = "SIZE", default_value = "8KiB", value_parser = parse_stage_max, env = "HAY_STAGE_MAX")]
     pub stage_max: u32,
-    /// All filers of the cluster, this one too, by the addresses that they advertise; the same list for each of them.
-    /// Left out, this is the only one
+    /// Advertised addresses of all filers, including this one. Use the same list on each; omit it for a
+    /// single filer
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
     pub peers: Vec<String>,
-    /// The HTTP address of a gateway, for the credentials file
+    /// Gateway URL to write to the credentials file
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", env = "HAY_GATEWAY")]
     pub gateway: String,
-    /// What keeps the path index; `hay filer convert` brings it from one to another
+    /// Storage engine for the metadata; change it with `hay filer convert`
     #[arg(long, value_enum, default_value = "rocksdb", env = "HAY_PATH_INDEX_MODE")]
     pub path_index_mode: EngineFlag,
-    /// Whether each tenant has files of its own in the path index
+    /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared", env = "HAY_PATH_INDEX_LAYOUT")]
     pub path_index_layout: crate::standalone::LayoutFlag,
-    /// Memory for the path index's block cache, in MiB
+    /// Size of the metadata block cache, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 64, env = "HAY_CACHE_SIZE_MB")]
     pub cache_size_mb: usize,
-    /// Where the metadata's database is.
+    /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
-    /// Entries of the log between two snapshots of the metadata. A filer that lacks more than are kept is sent a snapshot
+    /// Number of log entries between metadata snapshots. A filer that lags behind the retained log receives a
+    /// snapshot
     #[arg(long, value_name = "N", default_value_t = SNAPSHOT_EVERY_ENTRIES, value_parser = clap::value_parser!(u64).range(100..), env = "HAY_SNAPSHOT_EVERY")]
     pub snapshot_every: u64,
-    /// Write a new administrator's token where DIR/credentials.toml was lost. Older tokens stay good
+    /// Create a new administrator token if DIR/credentials.toml is missing. Existing tokens stay valid
     #[arg(long)]
     pub new_token: bool,
-    /// Begin with no files although the volumes hold some. Without it a filer that has no `--peers` and has lost its directory does not start
+    /// Start with empty metadata even if the volumes hold data. By default, a filer without --peers that has
+    /// lost its directory refuses to start
     #[arg(long)]
     pub begin_empty: bool,
-    /// Flags of the roles that are called.
+    /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
-    /// Flags of the roles that store.
+    /// Flags of the roles that store bulk data.
     #[command(flatten)]
     pub storage: StorageFlags,
-    /// Flags of every role.
+    /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
 }
 
-/// Runs a filer until it is told to stop.
-///
-/// # Errors
-/// Names what could not be started.
+/// Runs a filer until it receives a stop signal.
 pub fn run(args: FilerArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
     run_role(&flags, |env| serve(args, env))
@@ -136,7 +137,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let is_only = args.peers.iter().all(|peer| *peer == port.address);
     if engine.is_some() && is_only && !has_log && !args.begin_empty {
         let asked = MasterClient::start(masters.clone(), env.clock.clone(), env.random.clone());
-        // Before anything is made: a backup is restored only where no filer's directory is.
+        // Check before creating the filer's directory, because a restore requires that it does not exist.
         beginning::check(&asked).await?;
     }
     let dir = directory.role(env.disk.as_ref(), "filer")?;

@@ -29,43 +29,40 @@ Example:
   hay gateway --cluster-key ./cluster.key \\
       --masters 127.0.0.1:7001 --filers 127.0.0.1:7003
 
-It keeps nothing: as many as are wanted run side by side. /healthz and /readyz are on its HTTP port, and /metrics for
-administrators; --operations answers all three without a token.")]
+Gateways are stateless, so you can run any number of them. The HTTP port also serves /healthz, /readyz
+and, for administrators, /metrics. --operations serves all three without a token.")]
 pub struct GatewayArgs {
-    /// The address of the HTTP API; port 0 takes a free one
+    /// Address to listen on for the HTTP API; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", env = "HAY_HTTP")]
     pub http: SocketAddr,
-    /// The masters, all of them
+    /// Addresses of all masters
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     pub masters: Vec<String>,
-    /// The filers, all of them
+    /// Addresses of all filers
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_FILERS")]
     pub filers: Vec<String>,
-    /// Whether contents are compressed: `auto` where it saves a tenth or more, `off` never. What is stored is read either way
+    /// Whether to compress new contents. Compressed data stays readable with either setting
     #[arg(long, value_enum, default_value = "auto", env = "HAY_COMPRESS")]
     pub compress: CompressFlag,
-    /// Where bodies go that stall while others need the memory; without it slow ones lose their place instead. Nothing in
-    /// it outlives the process
+    /// Directory where stalled uploads spill under memory pressure; without it, they are evicted instead. It
+    /// holds only temporary data
     #[arg(long, value_name = "DIR", env = "HAY_ASIDE_DIR")]
     pub aside_dir: Option<PathBuf>,
-    /// Below this much free space there nothing is set aside
+    /// Stop spilling uploads when the spill directory's disk has less free space than this
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
     pub free_space_reserve: u64,
-    /// Whose tokens it takes.
+    /// OpenID Connect settings.
     #[command(flatten)]
     pub oidc: OidcFlags,
-    /// What contents are encrypted with.
+    /// Source of the master key for encryption at rest.
     #[command(flatten)]
     pub master_key: MasterKeyFlags,
-    /// Flags of every role.
+    /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
 }
 
-/// Runs a gateway until it is told to stop.
-///
-/// # Errors
-/// Names what could not be started.
+/// Runs a gateway until it receives a stop signal.
 pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
     run_role(&flags, |env| serve(args, env))
@@ -78,7 +75,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let listener = TcpListener::bind(args.http)
         .await
         .with_context(|| format!("can't listen on {}: choose another address with --http", args.http))?;
-    // It is emptied at the start: no other gateway may use it.
+    // The spill directory is emptied at startup, so no other gateway may use it.
     let _aside = args.aside_dir.as_deref().map(|dir| hold(env.disk.as_ref(), dir)).transpose()?;
     let credentials = env.credentials(Role::Gateway, env.new_node());
     let (clock, random) = (env.clock.clone(), env.random.clone());
@@ -101,7 +98,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         random,
         key: env.key.clone(),
         metrics: env.metrics.clone(),
-        // Filer and masters are asked anyway.
+        // The gateway already checks the filers and masters itself.
         ready: Vec::new(),
     };
     let metrics = env.metrics;
@@ -121,7 +118,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let ready = leases.clone();
     operations::serve(&args.process, "gateway", metrics, Arc::new(move || ready.ready())).await?;
     let mut out = std::io::stdout();
-    // Whoever started it may have closed stdout; it goes on.
+    // Keep running even if the parent process has closed stdout.
     let _ = writeln!(out, "listening on http://{}", gateway.address()).and_then(|()| out.flush());
     until_stopped(env.stop, std::future::pending(), async {
         gateway.shutdown().await;

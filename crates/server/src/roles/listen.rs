@@ -13,15 +13,15 @@ use super::connection::Connection;
 use super::flags::ProcessFlags;
 use crate::limits::ROLE_STOP_GRACE;
 
-/// A port that is held, not yet served.
+/// A port that is bound but not yet serving.
 pub struct Port {
     listener: TcpListener,
-    /// By which others reach it.
+    /// The advertised address.
     pub address: String,
 }
 
 impl Port {
-    /// Takes `listen`. `advertise`: how others reach it, where they can't by that address.
+    /// Binds `listen`. `advertise` is the address that other processes use, if it differs.
     pub async fn take(
         listen: SocketAddr,
         advertise: Option<&str>,
@@ -55,7 +55,7 @@ impl Port {
         Ok(Self { listener, address })
     }
 
-    /// Serves `services` from now on.
+    /// Starts serving `services` in a background task.
     pub fn serve(self, services: Router) -> Serving {
         let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
         let incoming = Connection::accepted(self.listener, cut.clone());
@@ -72,18 +72,19 @@ impl Port {
     }
 }
 
-/// A port that is served.
+/// Handle to a running gRPC server.
 pub struct Serving {
     stop: CancellationToken,
-    /// Ends the connections, whatever is in flight on them.
+    /// Aborts all connections, including calls in flight.
     cut: CancellationToken,
-    /// Nobody serves it any more, for whatever reason.
+    /// Cancelled when the server task ends for any reason.
     gone: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Serving {
-    /// Resolves when the port is no longer served: a process without it must not look as if it could work.
+    /// Resolves when the server task ends, so that the process can exit instead of appearing healthy without
+    /// its port.
     pub fn gone(&self) -> impl Future<Output = &'static str> + use<> {
         let gone = self.gone.clone();
         async move {
@@ -92,7 +93,7 @@ impl Serving {
         }
     }
 
-    /// Takes no further calls and finishes those in flight. Streams that last as long as their connection are cut after
+    /// Stops accepting calls and waits for those in flight. Long-lived streams are aborted after
     /// [`ROLE_STOP_GRACE`].
     pub async fn stop(mut self) {
         self.stop.cancel();

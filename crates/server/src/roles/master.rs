@@ -21,36 +21,34 @@ Example:
   hay cluster new-key ./cluster.key
   hay master --dir ./master --cluster-key ./cluster.key --replicas 2
 
-Three masters, of which one may fail, on three machines:
+Three masters on three machines, tolerating one failure:
   hay master --dir /srv/master --cluster-key /etc/haystore/cluster.key \\
       --insecure-no-tls --listen 10.0.0.1:7001 --replicas 2 \\
       --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
 
-A group is formed once, when all of the list are there and none has been part of one. Give all masters the same --replicas:
-whoever leads sets it, and without it what is stored stands on one server only.")]
+The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
+Give all masters the same --replicas, because the leader's value applies. By default, data is stored on
+only one server.")]
 pub struct MasterArgs {
-    /// The address of its gRPC port; port 0 takes a free one
+    /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7001", env = "HAY_LISTEN")]
     pub listen: SocketAddr,
-    /// All masters of the cluster, this one too, by the addresses that they advertise; the same list for each of them.
-    /// Left out, this is the only one
+    /// Advertised addresses of all masters, including this one. Use the same list on each; omit it for a
+    /// single master
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
     pub peers: Vec<String>,
-    /// On how many volume servers a new volume is kept. What is set stays where this is not given; 1 at first
+    /// Number of replicas for new volumes. If omitted, the cluster keeps its current setting, initially 1
     #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub replicas: Option<u8>,
-    /// Flags of the roles that are called.
+    /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
-    /// Flags of every role.
+    /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
 }
 
-/// Runs a master until it is told to stop.
-///
-/// # Errors
-/// Names what could not be started.
+/// Runs a master until it receives a stop signal.
 pub fn run(args: MasterArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
     run_role(&flags, |env| serve(args, env))

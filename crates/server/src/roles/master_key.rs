@@ -1,4 +1,4 @@
-//! Where a gateway has its master key from, which contents are encrypted with in the end.
+//! Loads a gateway's master key, the root of the key hierarchy for encryption at rest.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -7,16 +7,18 @@ use std::sync::Arc;
 use anyhow::Context;
 use hay_gateway::{LocalKeys, MasterKeys, VaultKeys};
 
-/// Holds the keys themselves, as the file does. No flag: others on the machine see command lines.
+/// Environment variable that holds the keys, in the key file's format. There is no flag for it, because other
+/// users can see command lines.
 const VARIABLE: &str = "HAY_MASTER_KEY";
 
-/// Flags of those who encrypt contents.
+/// Flags that select the source of the master key.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct MasterKeyFlags {
-    /// The master key for contents that are encrypted at rest (`hay encryption`): the same for all gateways. It can also stand in HAY_MASTER_KEY
+    /// Master key file for encryption at rest (`hay encryption`); the same on all gateways. Alternatively,
+    /// put the key in HAY_MASTER_KEY
     #[arg(long, value_name = "FILE", env = "HAY_MASTER_KEY_FILE")]
     pub master_key_file: Option<PathBuf>,
-    /// Instead of a file, HashiCorp Vault keeps it: its address, by https or on this machine
+    /// Use a master key in HashiCorp Vault at this URL, which must be HTTPS or loopback
     #[arg(
         long,
         value_name = "URL",
@@ -25,19 +27,16 @@ pub struct MasterKeyFlags {
         requires = "vault_token_file"
     )]
     pub vault_address: Option<String>,
-    /// The name of the key in Vault's transit engine
+    /// Name of the key in Vault's transit engine
     #[arg(long, value_name = "NAME", default_value = "haystore", env = "HAY_VAULT_KEY")]
     pub vault_key: String,
-    /// The token for Vault; a file that is replaced is read anew
+    /// File with the Vault token; it is reread when replaced
     #[arg(long, value_name = "FILE", env = "HAY_VAULT_TOKEN_FILE")]
     pub vault_token_file: Option<PathBuf>,
 }
 
 impl MasterKeyFlags {
-    /// What a gateway is told; `None`: nothing is encrypted here, nor opened.
-    ///
-    /// # Errors
-    /// Says what can't be used.
+    /// Loads the configured master keys. With `None`, the gateway can neither encrypt nor decrypt.
     pub fn keys(&self) -> anyhow::Result<Option<Arc<dyn MasterKeys>>> {
         if let (Some(address), Some(token)) = (&self.vault_address, &self.vault_token_file) {
             is_ours_alone(token)?;
@@ -61,7 +60,7 @@ impl MasterKeyFlags {
     }
 }
 
-/// Refuses a file that others on the machine can read.
+/// Fails if the file is accessible to anyone but its owner.
 fn is_ours_alone(file: &Path) -> anyhow::Result<()> {
     let metadata = std::fs::metadata(file).with_context(|| format!("{} can't be read", file.display()))?;
     let mode = metadata.mode() & 0o777;

@@ -1,5 +1,5 @@
-//! The roles as processes of their own: `hay master`, `hay volume-server`, `hay filer`, `hay gateway`. They speak gRPC
-//! to each other; each role's directory looks as it does below the directory of `hay server`.
+//! Runs each role as a separate process: `hay master`, `hay volume-server`, `hay filer` and `hay gateway`.
+//! The processes communicate by gRPC. Each role's directory has the same layout as under `hay server`.
 
 mod administrator;
 mod beginning;

@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics` of a role that speaks no HTTP otherwise.
+//! Serves `/healthz`, `/readyz` and `/metrics` on the `--operations` address.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -20,15 +20,15 @@ use tokio::sync::Semaphore;
 use super::flags::ProcessFlags;
 use crate::limits::OPERATIONS_CONNECTIONS_MAX;
 
-/// How often the histograms are folded, so that they stay small when nobody asks for them.
+/// How often histogram samples are aggregated, so they do not accumulate when metrics are not scraped.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
-/// After a failure to accept, which is about open files mostly.
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether the role can do its work; else why not.
+/// A readiness check. The error gives the reason that the role is not ready.
 pub type Ready = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// Answers for the rest of the process's life, where the flags name an address.
+/// Starts metrics upkeep and, if `--operations` is set, the HTTP server. Both run until the process exits.
 pub async fn serve(
     flags: &ProcessFlags,
     role: &'static str,
@@ -68,7 +68,7 @@ struct Answers {
 async fn accept(listener: TcpListener, answers: Answers) {
     let places = Arc::new(Semaphore::new(OPERATIONS_CONNECTIONS_MAX));
     loop {
-        // Closed never: it lives as long as this loop.
+        // The semaphore is never closed, so this cannot fail.
         let Ok(place) = places.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -91,7 +91,7 @@ async fn converse(stream: TcpStream, answers: Answers) {
         let answers = answers.clone();
         async move { Ok::<_, Infallible>(answers.answer(request.method(), request.uri().path()).await) }
     });
-    // One request a connection: nobody who hangs holds a place.
+    // One request per connection, so that idle clients cannot hold permits.
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HTTP_HEADER_TIMEOUT)

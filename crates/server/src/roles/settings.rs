@@ -1,83 +1,69 @@
-//! The file of `--config`: its values become the defaults of the flags of the same names, so that flags and environment
-//! go before it, and every value is read by the same parser wherever it stands.
+//! Loads the `--config` file. Its values become the defaults of the flags with the same names. Flags and
+//! environment variables therefore override it, and values from all three sources use the same parser.
 
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, ArgMatches, Command};
 use toml::{Table, Value};
 
-/// Larger than any such file.
+/// Size limit for the configuration file, far above any realistic size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Settings that may stand in a table as well, with their flags.
+/// Alternative names of settings in TOML tables, each with the flag that it sets.
 const IN_TABLES: [(&str, &str); 3] = [
     ("storage.path_index.mode", "path_index_mode"),
     ("storage.path_index.layout", "path_index_layout"),
     ("storage.path_index.cache_size_mb", "cache_size_mb"),
 ];
 
-/// A file of settings that can't be used.
+/// Why a configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// Not there, or not readable.
+    /// The file is missing or unreadable.
     #[error("the settings {} can't be read: {source}", .path.display())]
     Io {
-        /// Which file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// No TOML.
+    /// The file is not valid TOML.
     #[error("the settings {} are not understood: {source}", .path.display())]
     NotToml {
-        /// Which file.
         path: PathBuf,
-        /// Where.
         source: Box<toml::de::Error>,
     },
-    /// A name that is no flag.
+    /// A setting matches no flag of the command.
     #[error("{}: there is no setting {name:?} of `hay {role}`; see `hay help {role}`", .path.display())]
     Unknown {
-        /// Which file.
         path: PathBuf,
-        /// Which setting.
         name: String,
-        /// Of which command.
         role: String,
     },
-    /// A name that stands twice, as with `-` and with `_`.
+    /// A setting appears twice, for example spelled with `-` and with `_`.
     #[error("{}: {name:?} stands there twice", .path.display())]
     Twice {
-        /// Which file.
         path: PathBuf,
-        /// Which setting.
         name: String,
     },
-    /// A list where there can be one value.
+    /// A single-valued setting was given a list.
     #[error("{}: {name:?} takes one value, not {count}", .path.display())]
     Several {
-        /// Which file.
         path: PathBuf,
-        /// Which setting.
         name: String,
-        /// How many stand there.
         count: usize,
     },
-    /// Neither text nor number, switch or list of these.
+    /// A value is not a string, integer, boolean or a list of these.
     #[error("{}: {name:?} must be text, a number, true or false, or a list of text", .path.display())]
     Shape {
-        /// Which file.
         path: PathBuf,
-        /// Which setting.
         name: String,
     },
 }
 
-/// `command`, with the values of the file that its subcommand names as the defaults of that subcommand. `arguments`: the
-/// process's own.
+/// Returns `command` with the values from the `--config` file as defaults of the selected subcommand.
+/// `arguments` is the process's command line.
 ///
 /// # Errors
-/// See [`SettingsError`]. What else is wrong with the arguments is left to the caller's own parsing.
+/// See [`SettingsError`]. Other errors in the arguments are left for the caller's parsing to report.
 pub fn with_settings(command: Command, arguments: &[std::ffi::OsString]) -> Result<Command, SettingsError> {
     let lenient = command.clone().ignore_errors(true).try_get_matches_from(arguments);
     let Some((role, path)) = lenient.ok().as_ref().and_then(named_file) else { return Ok(command) };
@@ -108,7 +94,8 @@ pub fn with_settings(command: Command, arguments: &[std::ffi::OsString]) -> Resu
     }))
 }
 
-/// All values, those in tables under names like `storage.path_index.mode`. The parser of TOML bounds how deep these are.
+/// Flattens nested tables into dotted names such as `storage.path_index.mode`. The TOML parser bounds the
+/// recursion depth.
 fn flat(table: Table) -> Vec<(String, Value)> {
     let named = |(name, value)| match value {
         Value::Table(inner) => {
@@ -119,7 +106,7 @@ fn flat(table: Table) -> Vec<(String, Value)> {
     table.into_iter().flat_map(named).collect()
 }
 
-/// The role and its `--config`, from wherever that came.
+/// Returns the subcommand's name and its configuration file, set by flag or environment variable.
 fn named_file(matches: &ArgMatches) -> Option<(String, PathBuf)> {
     let (role, flags) = matches.subcommand()?;
     let path = flags.try_get_one::<PathBuf>("config").ok().flatten()?;
@@ -138,7 +125,7 @@ fn read(path: &Path) -> Result<Table, SettingsError> {
         .map_err(|source| SettingsError::NotToml { path: path.to_owned(), source: Box::new(source) })
 }
 
-/// A value as it would be typed.
+/// Converts a TOML value to command-line strings. Returns `None` for unsupported types.
 fn texts(value: &Value) -> Option<Vec<String>> {
     let one = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),

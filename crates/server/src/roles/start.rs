@@ -1,4 +1,4 @@
-//! What every role's process does before and after its own work.
+//! Startup and shutdown steps shared by all role processes.
 
 use std::future::Future;
 use std::os::unix::fs::MetadataExt;
@@ -18,39 +18,38 @@ use super::flags::ProcessFlags;
 use crate::process;
 use crate::signals::Stop;
 
-/// What a role works with.
+/// The process-wide dependencies of a role.
 pub struct Environment {
     pub disk: SharedDisk,
     pub clock: SharedClock,
     pub random: SharedRandom,
-    /// Names the cluster, signs credentials and leases.
+    /// Identifies the cluster and signs credentials and leases.
     pub key: Arc<ClusterKey>,
-    /// Stands before this process's services.
+    /// Authenticates and authorises incoming calls.
     pub guard: Arc<Guard>,
     pub metrics: PrometheusHandle,
     pub stop: Stop,
 }
 
 impl Environment {
-    /// Credentials of this process, in `role`, as `node`.
+    /// Returns the credentials with which this process calls others as `role` and `node`.
     pub fn credentials(&self, role: Role, node: NodeId) -> Credentials {
         Credentials::new(self.key.clone(), Peer { role, node }, self.clock.clone())
     }
 
-    /// A name for a process that keeps none.
+    /// Returns a random node id, for a process that has no persistent one.
     pub fn new_node(&self) -> NodeId {
         NodeId::from_random(self.random.u128())
     }
 }
 
-/// Runs `role` on a runtime of its own until it ends.
+/// Creates the runtime and environment, and runs `role` to completion.
 pub fn run<F>(flags: &ProcessFlags, role: impl FnOnce(Environment) -> F) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    // Several roles share a machine more often than not, and one thread serves a role faster than two that wake each
-    // other.
+    // Roles often share a machine, and one thread serves a role faster than two that keep waking each other.
     let workers = if flags.workers == 0 { (cores / 2).max(1) } else { flags.workers };
     process::run(flags.log_format, workers, async {
         let clock = SystemClock::shared();
@@ -87,8 +86,8 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
     .await?
 }
 
-/// Waits until it is told to stop, then for `end`; a second signal ends it at once. When something that it can't be without
-/// is `gone`, which says what, it fails.
+/// Waits for a stop signal, then runs the graceful shutdown `end`. A second signal aborts it. Fails if `gone`
+/// resolves first, with the description of an essential component that has stopped.
 pub async fn until_stopped(
     mut stop: Stop,
     gone: impl Future<Output = &'static str>,

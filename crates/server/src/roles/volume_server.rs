@@ -27,51 +27,48 @@ Example:
   hay volume-server --dir ./volumes --cluster-key ./cluster.key \\
       --masters 127.0.0.1:7001 --rack a")]
 pub struct VolumeServerArgs {
-    /// The address of its gRPC port; port 0 takes a free one
+    /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7002", env = "HAY_LISTEN")]
     pub listen: SocketAddr,
-    /// The masters, all of them
+    /// Addresses of all masters
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     pub masters: Vec<String>,
-    /// The rack that it stands in: replicas go to different ones
+    /// Rack of this server; replicas are spread across racks
     #[arg(long, value_name = "NAME", default_value = "", env = "HAY_RACK")]
     pub rack: String,
-    /// The zone that the rack is in: replicas go to different ones
+    /// Zone of this server; replicas are spread across zones
     #[arg(long, value_name = "NAME", default_value = "", env = "HAY_ZONE")]
     pub zone: String,
-    /// What its disk is: hot, warm or cold
+    /// Storage tier of this server's disk
     #[arg(long, value_name = "TIER", default_value = "hot", value_parser = ["hot", "warm", "cold"], env = "HAY_TIER")]
     pub tier: String,
-    /// Read every byte of every volume once in this time, to see whether it is still whole; 0: only when somebody asks
+    /// How often to scrub (read and verify) every volume; 0 scrubs only on request
     #[arg(long, value_name = "TIME", default_value = "14d", value_parser = parse_duration, env = "HAY_SCRUB_EVERY")]
     pub scrub_every: Duration,
-    /// Write a sealed volume anew, without what was deleted, once that is so much of its file
+    /// Compact a sealed volume once this percentage of it is garbage
     #[arg(long, value_name = "PERCENT", default_value_t = COMPACT_GARBAGE_PERCENT, value_parser = clap::value_parser!(u64).range(1..=100), env = "HAY_COMPACT_GARBAGE")]
     pub compact_garbage: u64,
-    /// Read and write no more than this in a second for work in the background; 0: as much as others leave of the disk
+    /// Disk bandwidth limit for background jobs, in bytes per second; 0 uses whatever clients leave free
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = parse_size, env = "HAY_BACKGROUND_RATE")]
     pub background_rate: u64,
-    /// Where the index of its needles is kept: in memory, or on disk where there is little
+    /// Where to keep the needle index; an on-disk index saves memory
     #[arg(long, value_enum, default_value = "memory", env = "HAY_NEEDLE_INDEX")]
     pub needle_index: IndexFlag,
-    /// Memory for blocks of an index that is on disk, in MiB
+    /// Block cache size of an on-disk needle index, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..), env = "HAY_INDEX_CACHE_MB")]
     pub index_cache_mb: u32,
-    /// Flags of the roles that are called.
+    /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
-    /// Flags of the roles that store.
+    /// Flags of the roles that store bulk data.
     #[command(flatten)]
     pub storage: StorageFlags,
-    /// Flags of every role.
+    /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
 }
 
-/// Runs a volume server until it is told to stop.
-///
-/// # Errors
-/// Names what could not be started.
+/// Runs a volume server until it receives a stop signal.
 pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
     run_role(&flags, |env| serve(args, env))
@@ -101,7 +98,7 @@ async fn serve(args: VolumeServerArgs, env: Environment) -> anyhow::Result<()> {
         tier: args.tier,
     };
     let (key, clock, random) = (env.key.clone(), env.clock.clone(), env.random.clone());
-    // The id that it signs with is known only once its directory is open.
+    // The node id for signing calls is known only after the directory is opened.
     let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock);
     let (as_client, as_peer) = (sign.clone(), sign);
     let clock = env.clock.clone();

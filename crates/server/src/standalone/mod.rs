@@ -1,4 +1,4 @@
-//! `hay server`: every role in one process.
+//! `hay server`, which runs all roles in one process.
 
 mod roles;
 mod stored;
@@ -29,7 +29,7 @@ use crate::{process, signals};
 pub use roles::{Environment, Roles};
 pub use stored::Stored;
 
-/// The tenant that the first start makes.
+/// Name of the tenant created on the first start.
 pub(crate) const FIRST_TENANT: &str = "default";
 
 /// Flags of `hay server`.
@@ -39,89 +39,94 @@ Examples:
   hay server --dir ./data
   hay server --dir /srv/haystore --http 127.0.0.1:9000
 
-The first start makes the tenant `default` and writes DIR/credentials.toml, which holds the address and an administrator's token. The other
-commands find it by themselves where DIR is ./data; else name it with --credentials or HAY_CREDENTIALS.")]
+The first start creates the tenant `default` and writes the server URL and an administrator's token to
+DIR/credentials.toml. Other commands find this file automatically if DIR is ./data; otherwise, set
+--credentials or HAY_CREDENTIALS.")]
 pub struct Args {
-    /// Where everything is kept. Created where missing
+    /// Data directory; created if it does not exist
     #[arg(long, value_name = "DIR", default_value = "./data")]
     pub dir: PathBuf,
-    /// The address of the HTTP API; port 0 takes a free one. There is no TLS yet: keep it on loopback
+    /// Address to listen on for the HTTP API; port 0 picks a free port. TLS is not supported yet, so keep it
+    /// on loopback
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
     pub http: SocketAddr,
-    /// What acknowledged means: `sync` is on disk, `async` may lose the last seconds at a power loss
+    /// When to acknowledge writes: `sync` waits for the disk, `async` may lose the last few seconds on power
+    /// loss
     #[arg(long, value_enum, default_value = "sync")]
     pub durability: DurabilityFlag,
-    /// Below this much free space writes are refused (507), reads and deletes go on. By default 1GiB, or a 1400th of the disk where that is more
+    /// Reject writes with 507 below this much free space; reads and deletes still work. Defaults to 1GiB or
+    /// 1/1400 of the disk, whichever is larger
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub free_space_reserve: Option<u64>,
-    /// Read every byte of every volume once in this time, to see whether it is still whole; 0: only when somebody asks
+    /// How often to scrub (read and verify) every volume; 0 scrubs only on request
     #[arg(long, value_name = "TIME", default_value = "14d", value_parser = parse_duration)]
     pub scrub_every: Duration,
-    /// Read and write no more than this in a second for work in the background; 0: as much as others leave of the disk
+    /// Disk bandwidth limit for background jobs, in bytes per second; 0 uses whatever clients leave free
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = parse_size)]
     pub background_rate: u64,
-    /// Keep contents that no file has any more for so long before their room is given back
+    /// How long to keep unreferenced contents before garbage collection
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     pub gc_grace: Duration,
-    /// Look this often for contents that several tenants have stored, and keep one copy of each
+    /// How often to merge identical contents stored by different tenants
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     pub merge_every: Duration,
-    /// Entries of the log between two snapshots of the metadata: a start applies what has come since the last one again
+    /// Number of log entries between metadata snapshots. Startup replays the entries after the last snapshot
     #[arg(long, value_name = "N", default_value_t = SNAPSHOT_EVERY_ENTRIES, value_parser = clap::value_parser!(u64).range(100..))]
     pub snapshot_every: u64,
-    /// Let tenants count on each other's contents at once, in place of storing their own until those are merged. WARNING: by how long a PUT
-    /// takes a tenant can tell then whether another has the same file. Only where tenants trust each other
+    /// Deduplicate across tenants during upload instead of merging later. WARNING: upload latency then
+    /// reveals whether another tenant has a file. Use only if tenants trust each other
     #[arg(long)]
     pub dedup_across_tenants: bool,
-    /// Keep the list of what changed for so long, for those who follow it (`hay watch`)
+    /// How long to keep the change feed (`hay watch`)
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
     pub changes_kept: Duration,
-    /// Keep the audit log for so long (`hay audit`)
+    /// How long to keep the audit log (`hay audit`)
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_duration)]
     pub audit_kept: Duration,
-    /// Keep for so long what tenants used on each day (`hay usage report`)
+    /// How long to keep daily usage records (`hay usage report`)
     #[arg(long, value_name = "TIME", default_value = "400d", value_parser = parse_duration)]
     pub usage_kept: Duration,
-    /// Keep contents up to this size with the metadata until they are packed into volumes: one call and one sync for a small file. 0: none
+    /// Stage contents up to this size in the metadata until they are packed into volumes, so a small write
+    /// takes one call and one sync; 0 disables
     #[arg(long, value_name = "SIZE", default_value = "8KiB", value_parser = parse_stage_max)]
     pub stage_max: u32,
-    /// Where the index of the stored chunks is kept: in memory, or on disk where there is little
+    /// Where to keep the needle index, which locates stored chunks; an on-disk index saves memory
     #[arg(long, value_enum, default_value = "memory")]
     pub needle_index: IndexFlag,
-    /// Memory for blocks of a needle index that is on disk, in MiB
+    /// Block cache size of an on-disk needle index, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
     pub index_cache_mb: u32,
-    /// Whether contents are compressed: `auto` where it saves a tenth or more, `off` never. What is stored is read either way
+    /// Whether to compress new contents. Compressed data stays readable with either setting
     #[arg(long, value_enum, default_value = "auto")]
     pub compress: CompressFlag,
-    /// What keeps the path index; `hay filer convert` brings it from one to another
+    /// Storage engine for the metadata; change it with `hay filer convert`
     #[arg(long, value_enum, default_value = "rocksdb")]
     pub path_index_mode: EngineFlag,
-    /// Whether each tenant has files of its own in the path index
+    /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared")]
     pub path_index_layout: LayoutFlag,
-    /// Memory for the path index's block cache, in MiB
+    /// Size of the metadata block cache, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 64)]
     pub cache_size_mb: usize,
-    /// Where the metadata's database is.
+    /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
-    /// Whose tokens are taken beside its own.
+    /// OpenID Connect settings.
     #[command(flatten)]
     pub oidc: OidcFlags,
-    /// What contents are encrypted with.
+    /// Source of the master key for encryption at rest.
     #[command(flatten)]
     pub master_key: MasterKeyFlags,
-    /// Threads that serve requests; 0 takes one for every core
+    /// Number of worker threads; 0 uses one per core
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub workers: usize,
-    /// Write a new administrator's token where DIR/credentials.toml was lost. Older tokens stay good
+    /// Create a new administrator token if DIR/credentials.toml is missing. Existing tokens stay valid
     #[arg(long)]
     pub new_token: bool,
-    /// How log lines look on stderr. HAY_LOG filters them, as in HAY_LOG=hay_filer=debug,info
+    /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormatFlag,
-    /// What started it, for messages that say how to change a flag
+    /// Command that started the server, for error messages that explain how to change a flag
     #[arg(long, hide = true, value_name = "COMMAND")]
     pub started_by: Option<String>,
 }
@@ -138,9 +143,9 @@ pub(crate) fn parse_stage_max(text: &str) -> Result<u32, String> {
 /// `--durability`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum DurabilityFlag {
-    /// `fdatasync` before every acknowledgement.
+    /// Call `fdatasync` before acknowledging a write.
     Sync,
-    /// Written, not synced.
+    /// Acknowledge a write before it is synced.
     Async,
 }
 
@@ -156,11 +161,11 @@ impl From<DurabilityFlag> for Durability {
 /// `--needle-index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum IndexFlag {
-    /// In memory, up to 10 bytes for each chunk.
+    /// In memory, at up to 10 bytes per chunk.
     Memory,
-    /// On disk, in LevelDB: a chunk is found by one more read
+    /// On disk in LevelDB, at one extra read per lookup
     Leveldb,
-    /// On disk, in RocksDB: likewise, and quicker where there are many
+    /// On disk in RocksDB; like leveldb, but faster with many chunks
     Rocksdb,
 }
 
@@ -177,28 +182,28 @@ impl From<IndexFlag> for IndexMode {
 /// `--path-index-mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum EngineFlag {
-    /// All in memory, written out for each snapshot: for up to some million paths
+    /// In memory, written out in full for each snapshot; for up to a few million paths
     Memory,
-    /// LevelDB: the least memory
+    /// LevelDB: uses the least memory
     Leveldb,
-    /// RocksDB: the quickest with many paths
+    /// RocksDB: fastest with many paths
     Rocksdb,
-    /// PostgreSQL: a database that several filers share
+    /// PostgreSQL: one database shared by several filers
     Postgres,
 }
 
 /// `--path-index-layout`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum LayoutFlag {
-    /// All tenants in the same files
+    /// All tenants share the same files
     Shared,
-    /// Files of its own for each tenant, which go at once when it is deleted. Only with rocksdb
+    /// Separate files per tenant, so deleting a tenant frees its space immediately; rocksdb only
     #[value(alias = "per_tenant")]
     PerTenant,
 }
 
 impl EngineFlag {
-    /// The engine, where it keeps its files on this machine.
+    /// Returns the embedded engine, or `None` for PostgreSQL.
     pub fn in_files(self) -> Option<FileEngineFlag> {
         match self {
             Self::Memory => Some(FileEngineFlag::Memory),
@@ -209,22 +214,22 @@ impl EngineFlag {
     }
 }
 
-/// `--path-index-mode` where only files will do.
+/// `--path-index-mode` for commands that support only embedded engines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum FileEngineFlag {
-    /// All in memory, written out for each snapshot: for up to some million paths
+    /// In memory, written out in full for each snapshot; for up to a few million paths
     Memory,
-    /// LevelDB: the least memory
+    /// LevelDB: uses the least memory
     Leveldb,
-    /// RocksDB: the quickest with many paths
+    /// RocksDB: fastest with many paths
     Rocksdb,
 }
 
 impl FileEngineFlag {
-    /// The engine with its layout.
+    /// Combines the engine with a layout.
     ///
     /// # Errors
-    /// Where they don't go together.
+    /// Only RocksDB supports the per-tenant layout.
     pub fn laid_out(self, layout: LayoutFlag) -> anyhow::Result<PathIndexMode> {
         Ok(match (self, layout) {
             (Self::Memory, LayoutFlag::Shared) => PathIndexMode::Memory,
@@ -239,27 +244,24 @@ impl FileEngineFlag {
 /// `--compress`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum CompressFlag {
-    /// Where it saves a tenth or more.
+    /// Compress if that saves at least 10%.
     Auto,
-    /// Never.
+    /// Never compress.
     Off,
 }
 
 /// `--log-format`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormatFlag {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Runs every role until it is told to stop.
-///
-/// # Errors
-/// Names what could not be started.
+/// Runs all roles until the process receives a stop signal.
 pub fn run(args: Args) -> anyhow::Result<()> {
-    // Before anything is touched.
+    // Validate these flags before touching the data directory.
     args.oidc.config()?;
     args.master_key.keys()?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -274,7 +276,7 @@ async fn serve(args: Args) -> anyhow::Result<()> {
 }
 
 async fn serve_until(args: Args, clock: SharedClock, mut stop: signals::Stop) -> anyhow::Result<()> {
-    // The port first: a server that can't be reached should not touch its data.
+    // Bind first, so that a server that cannot listen leaves its data untouched.
     let listener = TcpListener::bind(args.http).await.map_err(|error| busy(&args, &error))?;
     let address = listener.local_addr().context("the HTTP listener has no address")?;
     let server = format!("http://{address}");
@@ -298,7 +300,7 @@ async fn serve_until(args: Args, clock: SharedClock, mut stop: signals::Stop) ->
     directory.complete(disk.as_ref())?;
 
     let mut out = std::io::stdout();
-    // Whoever started it may have closed stdout; the server goes on.
+    // Keep running even if the parent process has closed stdout.
     let _ = writeln!(out, "listening on http://{address}").and_then(|()| out.flush());
     let signal = tokio::select! {
         signal = stop.wait() => signal,

@@ -1,4 +1,4 @@
-//! The four roles of one process, wired to each other by the direct binding. Nothing but the HTTP port is opened.
+//! Starts the four roles in one process, connected by direct calls. Only the HTTP port is opened.
 
 use std::sync::Arc;
 
@@ -23,18 +23,15 @@ use super::{Args, CompressFlag, FIRST_TENANT};
 use crate::directory::{DataDirectory, reserve};
 use crate::open_files;
 
-/// The name under which the parts of this process find its volume server. No address: nothing listens there.
+/// Placeholder address of the in-process volume server. Nothing listens on it.
 pub(super) const IN_PROCESS: &str = "in-process";
 
-/// What all roles are given from outside.
+/// Dependencies shared by all roles.
 pub struct Environment {
-    /// The disk.
     pub disk: SharedDisk,
-    /// The clock.
     pub clock: SharedClock,
-    /// Randomness.
     pub random: SharedRandom,
-    /// Names the cluster, signs leases and credentials.
+    /// Identifies the cluster and signs leases and credentials.
     pub key: Arc<ClusterKey>,
     /// Renders the metrics of all roles.
     pub metrics: PrometheusHandle,
@@ -50,11 +47,8 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Starts master, volume server, filer and gateway, in the order in which they need each other. The administrator's token is made known
-    /// where it `is_new`, or nobody is there yet.
-    ///
-    /// # Errors
-    /// Names the role that did not start, and why.
+    /// Starts the master, volume server, filer and gateway in dependency order. Registers the administrator's
+    /// token if it `is_new` or no tenant exists yet.
     pub async fn start(
         args: &Args,
         directory: &DataDirectory,
@@ -137,14 +131,14 @@ impl Roles {
             metrics: env.metrics,
             ready: ready_checks(&master, &volumes, &filer),
         };
-        // `--http` is what tells it: the default is loopback.
+        // `--http` defaults to loopback, so any other address is an explicit choice.
         let config = GatewayConfig {
             allow_plain_beyond_loopback: true,
             connections_max: open_files::connections(),
             oidc: args.oidc.config()?,
             compress: args.compress == CompressFlag::Auto,
             masters: args.master_key.keys()?,
-            // Nothing in it outlives the process, so it is no role whose loss would matter.
+            // The spill directory holds only temporary data, so it skips the check for lost role directories.
             aside_dir: Some(directory.join("gateway").join("aside")),
             free_space_reserve_bytes: reserve_bytes,
             ..GatewayConfig::default()
@@ -155,7 +149,7 @@ impl Roles {
         Ok(Self { gateway, leases, filer, volumes, master })
     }
 
-    /// Comes back when one of them can do nothing any more, and says which.
+    /// Resolves with a description of the failure when any role stops working.
     pub async fn gone(&self) -> &'static str {
         tokio::select! {
             () = self.master.group().gone() => "the master's log has stopped",
@@ -164,7 +158,7 @@ impl Roles {
         }
     }
 
-    /// Has master and filer write a snapshot of what they know now.
+    /// Makes the master and the filer snapshot their current state.
     pub async fn snapshots(&self) -> anyhow::Result<()> {
         for group in [Some(self.master.group()), self.filer.group()].into_iter().flatten() {
             group.snapshot_of_now().await?;
@@ -172,7 +166,8 @@ impl Roles {
         Ok(())
     }
 
-    /// From the outside in: nothing new comes, what is in flight finds all parts still there.
+    /// Stops the roles from the gateway inwards, so that requests in flight can still reach the roles they
+    /// need.
     pub async fn shutdown(self) {
         self.gateway.shutdown().await;
         self.leases.shutdown().await;
@@ -230,7 +225,7 @@ pub(super) async fn start_volumes(
         random: env.random.clone(),
         lease_key: env.key.public(),
         master: Box::new(move |node| direct_master(master, guard, Peer { role: Role::VolumeServer, node })),
-        // One server has one replica of everything.
+        // A standalone server has no other replicas to call.
         peers: Box::new(|_| Peers::new(None)),
     };
     VolumeServer::start(config, deps).await.context("the volume server did not start")

@@ -1,4 +1,4 @@
-//! The volumes of a whole server while it does not run: for whoever looks for something in them.
+//! Opens the volumes of a stopped standalone server, so that offline commands can read them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,21 +21,21 @@ use super::Args;
 use super::roles::{Environment, IN_PROCESS, start_master, start_volumes};
 use crate::directory::DataDirectory;
 
-/// Master and volume server of a directory, in this process and without a port.
+/// A data directory's master and volume server, running in this process without a port.
 pub struct Stored {
-    /// Reads what is there.
+    /// Reads needles from the volumes.
     pub reader: ReplicaReader,
     volumes: Arc<VolumeServer>,
     master: Arc<MasterCore>,
-    /// Held until both have ended.
+    /// Keeps the directory locked until both have stopped.
     _directory: DataDirectory,
 }
 
 impl Stored {
-    /// Opens the directory of a `hay server` that does not run.
+    /// Opens the directory of a stopped `hay server`.
     ///
     /// # Errors
-    /// One that is another's, in use or not whole.
+    /// Fails if it is not a standalone server's directory, is in use, or is damaged.
     pub async fn open(dir: &Path, random: SharedRandom) -> anyhow::Result<Self> {
         anyhow::ensure!(
             dir.join("master").is_dir() && dir.join("volume").is_dir(),
@@ -65,14 +65,14 @@ impl Stored {
         Ok(Self { reader, volumes, master, _directory: directory })
     }
 
-    /// Ends both in order.
+    /// Shuts down the volume server and the master cleanly.
     pub async fn close(self) {
         self.volumes.shutdown().await;
         self.master.shutdown().await;
     }
 }
 
-/// What a server does that is told nothing, but that it reads no volumes through by itself.
+/// The default server flags, with periodic scrubbing disabled.
 fn usual() -> anyhow::Result<Args> {
     let command = <Args as clap::Args>::augment_args(clap::Command::new("server"));
     let args = Args::from_arg_matches(&command.try_get_matches_from(["server"])?)?;
