@@ -1,15 +1,15 @@
-//! The member that is left of a group for good goes on alone.
+//! Forced recovery after quorum loss: turns one surviving member into a group of one.
 //!
-//! A majority that is lost can't agree to anything any more, so this is done behind the consensus's back, in the directory of a
-//! member that does not run: its log gets a membership of this member only, in a term of its own. What stood in the log before is
-//! committed with it. In this order, each step durable before the next:
+//! Without a quorum Raft cannot change the membership, so this module edits the directory of a stopped
+//! member. It appends a single-member membership in a new term, which also commits all earlier entries. Each
+//! step is durable before the next starts:
 //!
-//! 1. The member belongs to a new formation. From here on it and the others refuse each other, whoever of them comes back.
-//! 2. It has voted for itself in the next term.
-//! 3. The log has the owner's commands and, last of all, the membership.
+//! 1. Write a new formation id. From then on this member and any former member reject each other's messages.
+//! 2. Write a vote for this member in the next term.
+//! 3. Append the caller's recovery commands, then the membership.
 //!
-//! Cut off behind 1 the member waits for a majority that does not know it, until this is done once more. Never does it lead alone
-//! while others could take it for one of theirs.
+//! If the run is interrupted after step 1, the member waits for a quorum that rejects it until the run is
+//! repeated. It never leads alone while the former members could still accept it as a peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -33,32 +33,32 @@ use crate::open::{Opened, open};
 use crate::start::{raft_failed, system_random};
 use crate::types::{Batch, Entry, LogId, StorageError, Vote};
 
-/// A member that can go on alone, or does.
+/// The member that continues as a group of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survivor {
-    /// Which.
     pub member: MemberId,
-    /// The last entry in its log. What the others acknowledged after it is lost.
+    /// The last entry in its log. Later entries that only the other members acknowledged are lost.
     pub last: Position,
-    /// Whether it had a vote. One that had none may lack more than others.
+    /// Whether it was a voter. A learner may be missing more entries than a voter.
     pub is_voter: bool,
-    /// Those that belong to the group no more: their ids and addresses. None: it is alone already.
+    /// Ids and addresses of the members to remove. Empty if this is already the only member.
     pub others: Vec<(MemberId, String)>,
 }
 
-/// What makes the survivor, where it is not only looked at.
+/// Inputs for performing the recovery. A dry run has none.
 pub struct GoingOn<'a> {
-    /// Draws the id of the formation.
+    /// Source of the new formation id.
     pub random: &'a dyn Random,
-    /// What the state machine applies before anything else.
+    /// Recovery commands, which the state machine applies before any new command.
     pub commands: Vec<Bytes>,
 }
 
-/// Has the member of `group` in `dir`, which must not run, be the only one of its group. Without `going_on` it only says what that would
-/// mean. Repeatable, wherever it was cut off.
+/// Makes the stopped member in `dir` the only member of `group`. If `going_on` is `None`, only reports what
+/// would change. An interrupted run can be repeated.
 ///
 /// # Errors
-/// A directory of no member, one in use or damaged, a failing disk or state machine.
+/// Fails if the directory holds no member, is in use or is corrupt, or if the disk or the state machine
+/// fails.
 pub async fn go_on_alone(
     (dir, group): (&Path, &str),
     machine: Box<dyn StateMachine>,
@@ -67,7 +67,8 @@ pub async fn go_on_alone(
 ) -> Result<Survivor, StartError> {
     let none = || StartError::Config(format!("{} holds no member of a group", dir.display()));
     let cluster = identity::cluster(disk.as_ref(), dir)?.ok_or_else(none)?;
-    // Where power was lost under `--durability async` the log may end before the state does. That is gone, and no reason to stay here.
+    // After a power loss under `--durability async`, the log may end before the applied state. Those entries
+    // are lost, which must not block the recovery.
     let durability = Durability::Async;
     let config = GroupConfig { member: None, durability, ..GroupConfig::sole(group, dir, cluster) };
     let (opening, on, random) = (config.clone(), disk.clone(), system_random(dir)?);
@@ -75,7 +76,7 @@ pub async fn go_on_alone(
     let opened = opened.map_err(|error| raft_failed(group, &error))??;
     let last = opened.log.shared.index.lock().last();
     let done = match last {
-        // It may have voted, but was never part of anything.
+        // The member may have voted, but it never belonged to a group.
         None => Err(none()),
         Some(last) => settle(group, &opened, last, going_on).await,
     };
@@ -121,7 +122,8 @@ async fn settle(
         let log_id = LogId::new(CommittedLeaderId::new(term, member.0), index);
         Entry { log_id, payload }
     });
-    // One after the other, each synced: a torn end must not have the membership without what goes before it.
+    // Sync each entry separately, so that a torn tail cannot contain the membership without the commands
+    // before it.
     for entry in entries {
         store.blocking_append([entry]).await.map_err(failed)?;
     }

@@ -1,4 +1,4 @@
-//! The owner of the state machine, and the state machine as openraft sees it.
+//! The apply thread, which owns the state machine, and its adapter for openraft.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -19,14 +19,14 @@ use crate::room::Room;
 use crate::snapshot::{PublishError, Published, SnapshotDir, Snapshots};
 use crate::types::{Batch, Entry, LogId, Membership, Replies, SnapshotMeta, StorageError, Tie, Types};
 
-/// How far the state machine is: what it keeps for us as `applied`.
+/// The last applied log id and membership. The state machine stores the encoded value as `applied`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Applied {
     pub(crate) last: Option<LogId>,
     pub(crate) membership: Membership,
 }
 
-/// The first byte of an encoded [`Applied`].
+/// Format version, stored as the first byte of an encoded [`Applied`].
 const APPLIED_FORMAT: u8 = 1;
 
 impl Applied {
@@ -52,11 +52,11 @@ impl Applied {
     }
 }
 
-/// How far the state is, for those who wait for it.
+/// Apply progress, published to tasks that wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reached {
     At(Option<LogId>),
-    /// It comes no further.
+    /// The state machine failed and will make no more progress.
     Failed,
 }
 
@@ -84,7 +84,7 @@ impl InstallError {
     }
 }
 
-/// The way to the owner, the snapshots and how far the state is. openraft asks one thing at a time.
+/// Handle to the apply thread, the snapshots and the apply progress. openraft makes one call at a time.
 #[derive(Clone)]
 pub(crate) struct Applier {
     orders: Orders<Work>,
@@ -95,7 +95,7 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// Starts the owner.
+    /// Starts the apply thread.
     pub(crate) fn start(
         name: &str,
         machine: Box<dyn StateMachine>,
@@ -112,19 +112,19 @@ impl Applier {
         Ok(Self { orders, applied, reached, snapshots, room })
     }
 
-    /// Ends the owner after what it was asked before, and drops the state machine. Blocks.
+    /// Stops the apply thread after its queued work and drops the state machine. Blocks.
     pub(crate) fn stop(&self) {
         if self.orders.end(Work::Stop).is_err() {
             tracing::error!("the thread of a state machine panicked");
         }
     }
 
-    /// How far the state is.
+    /// Subscribes to the apply progress.
     pub(crate) fn reached(&self) -> watch::Receiver<Reached> {
         self.reached.subscribe()
     }
 
-    /// Tells those who wait for more of the state that there will be none.
+    /// If `result` is an error, notifies waiting tasks that no more entries will be applied.
     fn or_fail<T>(&self, result: Result<T, AnyError>) -> Result<T, AnyError> {
         if result.is_err() {
             self.reached.send_replace(Reached::Failed);
@@ -140,7 +140,8 @@ impl Applier {
     }
 }
 
-/// Brings a machine up to the newest snapshot where that is ahead of it: a new machine, or one that lost its state.
+/// Installs the newest snapshot if it is ahead of `machine`, which happens when the machine is new or has
+/// lost its state.
 pub(crate) fn catch_up(machine: &mut dyn StateMachine, snapshots: &Snapshots) -> Result<Applied, StateError> {
     let applied = Applied::read(machine)?;
     match snapshots.current() {
@@ -166,7 +167,7 @@ struct Owner {
 
 impl Owner {
     fn carry_out(&mut self, work: Work) -> ControlFlow<()> {
-        // An asker that is gone does not undo the work.
+        // The work takes effect even if the caller no longer waits for the reply.
         match work {
             Work::Apply(entries, reply) => {
                 drop(reply.send(self.apply(entries)));
@@ -179,7 +180,7 @@ impl Owner {
         ControlFlow::Continue(())
     }
 
-    /// The replies to the commands of each entry.
+    /// Applies the entries and returns the replies, grouped by entry.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Replies>, StateError> {
         let mut replies = Vec::with_capacity(entries.len());
         let mut left = entries.into_iter();
@@ -189,7 +190,7 @@ impl Owner {
         Ok(replies)
     }
 
-    /// The commands of all entries in one call, the replies sorted back to their entries.
+    /// Applies the commands of all entries in one call, then groups the replies by entry.
     fn apply_at_once(&mut self, entries: impl Iterator<Item = Entry>) -> Result<Vec<Replies>, StateError> {
         let mut next = self.applied.lock().clone();
         let mut commands = Vec::new();
@@ -236,10 +237,11 @@ impl Owner {
         built.inspect_err(|_| self.snapshots.discard())
     }
 
-    /// Keeps the copy first: a crash before the machine took it installs it again at the next start. The log below it is
-    /// purged only afterwards: [`LogStore`](crate::log::LogStore) waits for it.
+    /// Stores a received snapshot, then installs it. After a crash between the two steps, the next start
+    /// installs it again. [`LogStore`](crate::log::LogStore) waits for the install before it purges the log
+    /// below the snapshot.
     fn install(&mut self, meta: &SnapshotMeta, from: &SnapshotDir) -> Result<(), InstallError> {
-        // The state machine may have met a full disk once it was kept.
+        // The snapshot is already stored if an earlier attempt failed on a full disk during the install.
         let kept = match self.snapshots.current() {
             Some(current) if current.meta == *meta => current,
             Some(_) | None => self.snapshots.adopt(meta, from)?,
@@ -251,7 +253,7 @@ impl Owner {
     }
 }
 
-/// The words of an error and of what caused it.
+/// Joins the messages of an error and its sources, and logs the result.
 fn chain(error: &(dyn std::error::Error + 'static)) -> AnyError {
     let mut words = error.to_string();
     let mut source = error.source();
@@ -301,7 +303,8 @@ impl RaftStateMachine<Types> for Applier {
         meta: &SnapshotMeta,
         snapshot: Box<SnapshotDir>,
     ) -> Result<(), StorageError> {
-        // The consensus waits too: see `LogStore::purge`. The leader does not count on this member meanwhile.
+        // Wait while the disk is full. Raft waits too (see `LogStore::purge`), and the leader does not count
+        // on this member meanwhile.
         let mut waiting = None;
         let result = loop {
             match self.ask(|reply| Work::Install(meta.clone(), (*snapshot).clone(), reply)).await {
@@ -324,8 +327,8 @@ impl RaftStateMachine<Types> for Applier {
 
 impl RaftSnapshotBuilder<Types> for Applier {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
-        // Asked again from here, not waited for on the thread: what is committed must be applied meanwhile, or a leader whose
-        // log still has room would be one that answers nobody.
+        // Retry from here instead of waiting on the apply thread, which must keep applying committed entries.
+        // Otherwise a leader whose log still has space would answer no requests.
         let mut told = false;
         let result = loop {
             match self.ask(Work::Build).await {

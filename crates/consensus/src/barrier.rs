@@ -1,4 +1,4 @@
-//! Shares one confirmation of leadership among all reads that wait for one.
+//! Linearizable reads: all waiting reads share one leadership confirmation.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::types::Raft;
 
 pub(crate) type WaitingRead = oneshot::Sender<Result<(), ReadError>>;
 
-/// Between two tries: a follower that was busy, or a connection that is being made.
+/// Delay between attempts, for example while a follower is busy or a connection is being established.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// Confirms leadership for reads until the queue is closed. A read is only answered by a confirmation that began after
-/// it came: the index of a majority's leader is taken first, then a majority says that it still leads, then the local
-/// state has to hold that index.
+/// Confirms leadership for queued reads until the queue closes. A read is only answered by a confirmation
+/// that started after the read arrived. The leader records its read index, confirms its leadership with a
+/// quorum, and waits until that index is applied.
 pub(crate) async fn confirm_reads(
     group: String,
     raft: Raft,
@@ -36,7 +36,7 @@ pub(crate) async fn confirm_reads(
             Err(_) => Err(ReadError::NoMajority(group.clone())),
         };
         for read in waiting {
-            // A reader that is gone needs no answer.
+            // The reader may have been cancelled.
             let _ = read.send(confirmed.clone());
         }
     }
@@ -44,7 +44,7 @@ pub(crate) async fn confirm_reads(
 
 async fn confirm(group: &str, raft: &Raft, ready: &watch::Receiver<Option<u64>>) -> Result<(), ReadError> {
     loop {
-        // What the library takes for committed is only complete once an entry of this leadership is applied.
+        // openraft's commit index is only up to date once an entry of the current term has been applied.
         let caught_up = ready.borrow().is_some();
         let confirmed = match raft.ensure_linearizable().await {
             Ok(_) if caught_up => return Ok(()),
@@ -52,7 +52,8 @@ async fn confirm(group: &str, raft: &Raft, ready: &watch::Receiver<Option<u64>>)
             Err(error) => Some(explain(group, &error)),
         };
         match confirmed {
-            // A call is cut after one heartbeat, the follower's sync included: one that is busy is asked again.
+            // A call times out after one heartbeat, including the follower's sync, so retry in case the
+            // follower was busy.
             None | Some(ReadError::NoMajority(_)) => tokio::time::sleep(AGAIN_AFTER).await,
             Some(error) => return Err(error),
         }

@@ -1,4 +1,4 @@
-//! A group that begins with a state that is there already: as if its only member had been sent a snapshot.
+//! Creates a group from existing state, as if its only member had received a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,11 +15,12 @@ use crate::machine::StateError;
 use crate::snapshot::{PublishError, Snapshots};
 use crate::types::{LogId, Membership, SnapshotMeta};
 
-/// Makes the new directory `config.dir` of a group whose state is what `fill` writes into an empty directory, as
-/// [`StateMachine::snapshot`](crate::StateMachine::snapshot) does. The next start belongs to a formation of its own. Blocks.
+/// Initialises `config.dir` for a group whose state is supplied by `fill`. Like
+/// [`StateMachine::snapshot`](crate::StateMachine::snapshot), `fill` writes the state into an empty
+/// directory. The member gets a new formation id at its next start. Blocks.
 ///
 /// # Errors
-/// Where the directory is not new, the disk fails, or `fill` does.
+/// Fails if the directory is not empty, or if the disk or `fill` fails.
 pub fn begin_with(
     config: &GroupConfig,
     disk: &SharedDisk,

@@ -1,5 +1,5 @@
-//! Changing who belongs to a group, as operators do it: one that follows gets a vote, or one is taken out, by its id or its
-//! address, or it is only said whether that could be done.
+//! Membership changes for operators: promotes a learner or removes a member, named by id or address, with an
+//! optional dry run.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::MemberId;
@@ -8,53 +8,51 @@ use crate::error::MembersError;
 use crate::group::Group;
 use crate::status::GroupMember;
 
-/// What to do with a member.
+/// The kind of membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembersChange {
-    /// One that follows gets a vote.
+    /// Promote a learner to voter.
     Add,
-    /// It belongs to the group no more.
+    /// Remove a member from the group.
     Remove,
 }
 
-/// What was done, or would be.
+/// The result of a membership change or of its dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembersChanged {
-    /// Whom it was about, as it was before.
+    /// The affected member, as it was before the change.
     pub member: GroupMember,
-    /// Whether it leads.
+    /// Whether that member was the leader.
     pub led: bool,
-    /// Members with a vote before.
+    /// Number of voters before the change.
     pub voters_before: usize,
-    /// … and after.
+    /// Number of voters after the change.
     pub voters_after: usize,
 }
 
-/// Why the members were not changed.
+/// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeMembersError {
-    /// Nobody is called so.
+    /// No member has this id or address.
     #[error(
         "no {group} is {name:?}, by its id or its address; a new one joins by itself when it is started with --peers naming those \
          that are there, and is listed by `hay cluster members`"
     )]
     Unknown {
-        /// The name of the group.
         group: String,
-        /// Who was named.
+        /// The id or address that the operator gave.
         name: String,
     },
-    /// Several are, one of them most likely gone.
+    /// Several members have this address. One of them most likely no longer exists.
     #[error("{} {group}s are at {name}: {}. Name one by its id", ids.len(), list(ids))]
     Several {
-        /// The name of the group.
         group: String,
-        /// The address.
+        /// The ambiguous address.
         name: String,
-        /// Who is there.
+        /// The members at that address.
         ids: Vec<MemberId>,
     },
-    /// The group says no.
+    /// The group rejected the change.
     #[error(transparent)]
     Group(#[from] MembersError),
 }
@@ -73,8 +71,8 @@ impl From<ChangeMembersError> for Failure {
     }
 }
 
-/// The member that is called `name`: its id, or the address of one only. One that lost its directory comes back at its
-/// address under a new id: the one without a vote can be added, both can be removed.
+/// Finds the member whose id or unique address is `name`. A member that lost its directory returns at the
+/// same address with a new id. An address then selects the learner for `Add`, but is ambiguous for `Remove`.
 fn find<'a>(
     group: &str,
     members: &'a [GroupMember],
@@ -100,7 +98,7 @@ fn find<'a>(
 }
 
 impl Group {
-    /// Changes the members, or with `dry_run` says what that would do. Only the leader can.
+    /// Changes the membership, or with `dry_run` only reports the effect. Must be called on the leader.
     ///
     /// # Errors
     /// See [`ChangeMembersError`].

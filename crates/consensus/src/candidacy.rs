@@ -1,4 +1,4 @@
-//! Ends elections in which two members keep each other from winning.
+//! Resolves elections in which two candidates repeatedly block each other.
 
 use std::sync::Arc;
 
@@ -7,26 +7,27 @@ use tokio::sync::Notify;
 
 use crate::types::Raft;
 
-/// Whether a candidate was refused by a member that stands for election itself though it has less log, as one that has just come
-/// back does. That one can't win without this one, which refuses it; and this one is refused in every term in which the other was
-/// faster or has the higher id.
+/// Whether the vote was refused by another candidate with a shorter log, such as a member that has just
+/// returned. That candidate cannot win, because this member refuses it. It still blocks this member in every
+/// term in which it campaigned first or has the higher id.
 pub(crate) fn is_blocked(asked: &VoteRequest<u64>, answer: &VoteResponse<u64>, by: u64) -> bool {
     let voted = &answer.vote;
     !answer.vote_granted
-        // Else it follows a leader.
+        // A committed vote means that the voter follows a leader.
         && !voted.committed
         && voted.leader_id.node_id == by
         && answer.last_log_id < asked.last_log_id
 }
 
-/// What the library is told of a refusal: not how much log the other has. It would wait two time-outs longer before it stands the next time, also
-/// when it is the one with more log by then, and nobody else could win.
+/// Hides the voter's log position in a refusal. Otherwise openraft waits two extra timeouts before its next
+/// campaign, even if by then it has the longest log and no other member can win.
 pub(crate) fn without_log(answer: VoteResponse<u64>) -> VoteResponse<u64> {
     let last_log_id = answer.last_log_id.filter(|_| answer.vote_granted);
     VoteResponse { last_log_id, ..answer }
 }
 
-/// Stands again whenever it was `blocked`, without another time-out: in a later term, in which the other has not voted yet.
+/// Campaigns again immediately whenever `blocked` is notified. The new election uses a later term, in which
+/// the other candidate has not voted yet.
 pub(crate) async fn stand_again(group: String, raft: Raft, blocked: Arc<Notify>) {
     loop {
         blocked.notified().await;

@@ -1,4 +1,4 @@
-//! What a group must be told.
+//! Configuration of a Raft group.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,48 +9,49 @@ use hay_common::model::Durability;
 
 use crate::limits::SNAPSHOT_EVERY_LOG_BYTES;
 
-/// Election ranges that differ.
+/// Number of distinct election timeout ranges.
 const ELECTION_SLOTS: usize = 8;
 
-/// What a group must be told. [`GroupConfig::sole`] fills in the usual.
+/// Configuration of one group member. [`GroupConfig::sole`] supplies the defaults.
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
-    /// The group's own directory. Made where missing; nothing else may live in it.
+    /// The group's directory, created if missing. It must not contain anything else.
     pub dir: PathBuf,
-    /// Which cluster the group belongs to: a directory of another one is refused.
+    /// The cluster that the group belongs to. A directory from another cluster is rejected.
     pub cluster: ClusterId,
-    /// This member; `None`: the one that the directory belongs to, or for a new directory one that is drawn at random.
+    /// This member's id. If `None`, the id stored in the directory is used, or a random one for a new
+    /// directory.
     pub member: Option<MemberId>,
-    /// Where other members reach this one, `HOST:PORT`.
+    /// The `HOST:PORT` at which other members reach this one.
     pub address: String,
-    /// The static list: the addresses of all members that the group is formed with, this one's too. Empty: this member
-    /// forms it alone.
+    /// Addresses of all initial members, including this one. If empty, this member bootstraps the group
+    /// alone.
     pub peers: Vec<String>,
-    /// Which group, in messages, metrics and the directory's identity: `master`, `filer`.
+    /// The group's name in messages, metrics and the identity file: `master` or `filer`.
     pub name: String,
-    /// The newest version of its commands that this member's state machine knows. The others may ask for it: see
+    /// The newest command version that this member's state machine supports. Other members can query it; see
     /// [`Group::state_version_of_all`](crate::Group::state_version_of_all).
     pub state_version: u8,
-    /// What acknowledged means.
+    /// Whether the log is synced before an entry is acknowledged.
     pub durability: Durability,
-    /// Bytes of one log segment.
+    /// Size of one log segment.
     pub segment_bytes: u64,
-    /// Entries between two snapshots.
+    /// A snapshot is taken after this many entries.
     pub snapshot_every_entries: u64,
-    /// Bytes of log between two snapshots, whichever comes first.
+    /// A snapshot is also taken after this many log bytes, if that comes first.
     pub snapshot_every_bytes: u64,
-    /// How often a leader shows itself.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// This member waits at least so long for a leader. Members of a group need ranges of their own: openraft draws
-    /// once per process, and equal draws tie for ever.
+    /// Lower bound of the election timeout. Each member needs its own range, because openraft draws the
+    /// timeout once per process and equal draws tie forever.
     pub election_min: Duration,
-    /// … and less than this.
+    /// Exclusive upper bound of the election timeout.
     pub election_max: Duration,
 }
 
 impl GroupConfig {
-    /// A member at `address` of a group `name` that is formed with `peers`, durably. Its election range is its own: the
-    /// place of its address in the list decides it.
+    /// Configures a member at `address` of a group bootstrapped with `peers`, with a synced log. The position
+    /// of `address` in the sorted peer list selects the election timeout range.
     pub fn member_of(
         name: &str,
         dir: impl Into<PathBuf>,
@@ -66,15 +67,16 @@ impl GroupConfig {
         Self { member: None, address: address.to_owned(), peers: peers.to_vec(), ..sole }.with_slot(slot)
     }
 
-    /// With the election range of place `slot`: it ends before the next one's begins, by more than a tick.
+    /// Sets the election timeout range for position `slot`. Consecutive ranges are more than one tick apart.
     pub fn with_slot(self, slot: usize) -> Self {
-        // At a heartbeat of 200 ms: 600–700, 850–950, 1100–1200, … ms. Beyond a handful of places they begin again.
+        // With a 200 ms heartbeat: 600–700, 850–950, 1100–1200 ms, and so on. The ranges repeat after
+        // `ELECTION_SLOTS`.
         let step = u32::try_from(slot % ELECTION_SLOTS).unwrap_or(0);
         let election_min = self.heartbeat * 3 + self.heartbeat * 5 * step / 4;
         Self { election_min, election_max: election_min + self.heartbeat / 2, ..self }
     }
 
-    /// The only member of group `name` in `dir`, durably.
+    /// Configures the only member of group `name` in `dir`, with a synced log.
     pub fn sole(name: &str, dir: impl Into<PathBuf>, cluster: ClusterId) -> Self {
         Self {
             dir: dir.into(),

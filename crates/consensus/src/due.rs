@@ -1,5 +1,6 @@
-//! Asks for what is due: a snapshot, once enough bytes of log have come since the last one, however few entries they are; and that the log
-//! goes below it, as far as nobody needs it any more (docs/design/consensus.md).
+//! Background task that triggers snapshots and log purges. It requests a snapshot once enough log bytes have
+//! been written, regardless of the entry count, and purges entries below the snapshot that no member needs
+//! (docs/design/consensus.md).
 
 use std::sync::atomic::Ordering;
 
@@ -11,17 +12,18 @@ use crate::log::LogHandle;
 use crate::members::Members;
 use crate::types::Raft;
 
-/// Every member has one: the log of a follower grows as fast as that of its leader.
+/// The snapshot and purge task. It runs on every member, because a follower's log grows as fast as the
+/// leader's.
 pub(crate) struct Due {
     pub(crate) group: String,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
     pub(crate) log: LogHandle,
-    /// Bytes of log between two snapshots.
+    /// Log bytes between two snapshots.
     pub(crate) every_bytes: u64,
-    /// Entries kept below a snapshot.
+    /// Number of entries retained below a snapshot.
     pub(crate) kept: u64,
-    /// No fewer are purged at once.
+    /// Minimum number of entries in one purge.
     pub(crate) purged_min: u64,
 }
 
@@ -36,7 +38,7 @@ impl Due {
                 let now = metrics.borrow_and_update();
                 (now.snapshot, self.purgeable(&now))
             };
-            // Something else asks for them too: a number of entries, or an operator.
+            // The entry count or an operator can also trigger a snapshot, which restarts the byte count.
             let bytes = self.log_bytes();
             if snapshot != newest {
                 (newest, counted) = (snapshot, bytes);
@@ -46,7 +48,7 @@ impl Due {
                     tracing::warn!(group = self.group, %error, "no snapshot could be asked for");
                 }
             }
-            // Once: the library may put it off until it has sent what it is sending.
+            // Request each purge only once. openraft may defer it until the entries in flight have been sent.
             if let Some(upto) = upto.filter(|upto| purged < Some(*upto)) {
                 purged = Some(upto);
                 if let Err(error) = self.raft.trigger().purge_log(upto).await {
@@ -63,7 +65,7 @@ impl Due {
         self.log.shared.counters.bytes.load(Ordering::Relaxed)
     }
 
-    /// The last entry that can go, where enough can.
+    /// The last index to purge, or `None` if too few entries can be purged.
     fn purgeable(&self, now: &RaftMetrics<u64, BasicNode>) -> Option<u64> {
         let first = now.purged.map_or(0, |purged| purged.index + 1);
         let is_enough = |upto: u64, least: u64| upto + 1 >= first + least;
@@ -71,21 +73,23 @@ impl Due {
         if !is_enough(below, self.purged_min) {
             return None;
         }
-        // Only a leader knows what others have. A snapshot on its way of which nothing is heard for longer is given up.
+        // Only the leader knows the other members' progress. A snapshot transfer that is silent for longer
+        // than this is abandoned.
         let others = now.replication.iter().flatten();
         let heard = others.filter(|(id, _)| self.members.has_heard(**id, RAFT_SNAPSHOT_STALL));
         let least = heard.map(|(_, has)| has.map_or(0, |has| has.index)).min();
         let entries = now.last_log_index.map_or(0, |last| last.saturating_sub(first));
         let bytes = self.log.shared.index.lock().bytes();
         let upto = purge_upto(below, least, (entries, bytes));
-        // Appends wait for each purge: there are few of them while a member catches up.
+        // Appends wait for each purge, so purge rarely while a member catches up.
         let enough = if upto < below { SNAPSHOT_EVERY_ENTRIES } else { self.purged_min };
         is_enough(upto, enough).then_some(upto)
     }
 }
 
-/// Of a log with so many entries and bytes goes what lies `below` the snapshot, but for what a member needs that has the entries up to `least`: it
-/// is sent them, or a snapshot that ends before them. Beyond the bounds its need no longer counts.
+/// Returns the last index to purge. This is `below`, or `least` if a lagging member has only the entries up
+/// to that index. Such a member needs the later entries, even if it first receives a snapshot. It is ignored
+/// once the log exceeds the entry or byte limit.
 fn purge_upto(below: u64, least: Option<u64>, (entries, bytes): (u64, u64)) -> u64 {
     let is_too_long = entries > LOG_HELD_ENTRIES_MAX || bytes > LOG_HELD_BYTES_MAX;
     least.filter(|_| !is_too_long).map_or(below, |least| least.min(below))

@@ -1,9 +1,9 @@
-//! Small checksummed files: identity, hard state, snapshot description.
+//! Format of the small checksummed files: identity, hard state and snapshot metadata.
 //!
 //! ```text
-//! magic 8 | version u32 | length u32 | CRC32C of all but itself u32 | body (postcard)
+//! magic 8 | version u32 | length u32 | CRC32C of all other fields u32 | body (postcard)
 //! ```
-//! Numbers are little endian.
+//! Integers are little-endian.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::error::StartError;
 
 const HEAD_BYTES: usize = 20;
 
-/// What kind of file it is, and the newest format that this program knows.
+/// A file type: its magic number and the newest format version that this program supports.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Kind {
     pub(crate) magic: [u8; 8],
@@ -25,7 +25,7 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
-    /// The bytes of a whole file.
+    /// Encodes a complete file.
     pub(crate) fn encode<T: Serialize>(self, body: &T) -> io::Result<Vec<u8>> {
         let body = postcard::to_stdvec(body).map_err(io::Error::other)?;
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
@@ -39,7 +39,7 @@ impl Kind {
         Ok(bytes)
     }
 
-    /// The body of a whole file; `path` is for messages.
+    /// Verifies a complete file and decodes its body. `path` is only used in errors.
     pub(crate) fn decode<T: DeserializeOwned>(self, path: &Path, bytes: &[u8]) -> Result<T, StartError> {
         let corrupt = |what: &str| StartError::Corrupt { path: path.to_owned(), what: what.to_owned() };
         let (head, body) = bytes.split_at_checked(HEAD_BYTES).ok_or_else(|| corrupt("it is too short"))?;
@@ -61,7 +61,7 @@ impl Kind {
         postcard::from_bytes(body).map_err(|_| corrupt("its content can't be read"))
     }
 
-    /// The body of the file at `path`, or `None` where nothing is.
+    /// Reads the body of the file at `path`, or returns `None` if the file does not exist.
     pub(crate) fn read<T: DeserializeOwned>(
         self,
         disk: &dyn Disk,

@@ -1,4 +1,4 @@
-//! What can go wrong, for each operation of a group.
+//! Error types for the operations of a group.
 
 mod between;
 
@@ -12,48 +12,44 @@ use crate::machine::StateError;
 
 pub use between::{MembersError, Refusal};
 
-/// Why a group did not start.
+/// Why a group failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The disk said no.
+    /// A disk operation failed.
     #[error("{what} {path}", path = path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         what: &'static str,
-        /// To which file or directory.
         path: PathBuf,
-        /// The disk's own words.
         #[source]
         source: io::Error,
     },
-    /// The directory belongs to something else.
+    /// The directory belongs to another cluster, group or member.
     #[error("{path} belongs to {found}, not to {wanted}: give this server the right directory", path = path.display())]
     Foreign {
         /// The identity file.
         path: PathBuf,
-        /// Whose it is.
+        /// The owner recorded in the file.
         found: String,
-        /// Whose it should be.
+        /// The expected owner.
         wanted: String,
     },
-    /// A later program wrote it.
+    /// A newer release wrote the file.
     #[error("{path} has format {found}; this program knows formats up to {known}: use the newer program", path = path.display())]
     NewerVersion {
-        /// The file.
         path: PathBuf,
-        /// The format that was found.
+        /// The file's format version.
         found: u32,
-        /// The newest that is known.
+        /// The newest supported format version.
         known: u32,
     },
-    /// Stored bytes contradict themselves where a crash can't have done it.
+    /// Stored data is inconsistent in a way that a crash cannot cause.
     #[error(
         "{path} is damaged: {what}. Nothing was changed. In a group of several, remove this member and let it join anew with an \
          empty directory: an older copy of this one would not know what it has acknowledged to the others. Where it is the only \
          member, restore the directory from a backup", path = path.display()
     )]
     Corrupt {
-        /// The file.
         path: PathBuf,
         /// What is wrong, and where.
         what: String,
@@ -61,31 +57,27 @@ pub enum StartError {
     /// The state machine could not be opened or brought up to date.
     #[error("the state machine of group {group}")]
     State {
-        /// The name of the group.
         group: String,
-        /// Why.
         #[source]
         source: StateError,
     },
-    /// The configuration can't work.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// The consensus itself did not come up.
+    /// Raft failed to start.
     #[error("group {group} did not start: {what}")]
     Raft {
-        /// The name of the group.
         group: String,
-        /// In the library's words.
+        /// The error message from openraft.
         what: String,
     },
 }
 
-/// Who leads a group.
+/// The leader of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// Which member.
     pub member: MemberId,
-    /// Where it is reached; empty where it never said.
+    /// The leader's address, or empty if none is recorded.
     pub address: String,
 }
 
@@ -96,7 +88,7 @@ impl Leader {
     }
 }
 
-/// For messages.
+/// Formats the leader as a suffix for "not leader" errors.
 fn who_leads(leader: Option<&Leader>) -> String {
     match leader {
         None => String::new(),
@@ -105,41 +97,39 @@ fn who_leads(leader: Option<&Leader>) -> String {
     }
 }
 
-/// Why a command got no reply.
+/// Why a proposed command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another member leads, or none. Nothing was done.
+    /// This member is not the leader. The command was not applied.
     #[error("this member does not lead group {group}{}", who_leads(leader.as_ref()))]
     NotLeader {
-        /// The name of the group.
         group: String,
-        /// Who leads, where known.
+        /// The current leader, if known.
         leader: Option<Leader>,
     },
-    /// Too many commands wait. Nothing was done.
+    /// Too many commands are queued. The command was not applied.
     #[error("group {0} has too many commands waiting")]
     Overloaded(String),
-    /// The command is larger than a log record may be. Nothing was done.
+    /// The command exceeds the maximum size of a log record. It was not applied.
     #[error("a command of {bytes} bytes; at most {max} fit")]
     TooLarge {
-        /// Its bytes.
+        /// Size of the command.
         bytes: usize,
-        /// The most.
+        /// The limit, in bytes.
         max: usize,
     },
-    /// No majority took it in time, or this member lost the leadership meanwhile. Whether it is done is not known: it
-    /// may still be.
+    /// No quorum acknowledged the command in time, or this member lost leadership. The outcome is unknown:
+    /// the command may still be committed.
     #[error("whether group {0} took the command is not known: no majority answered in time")]
     Unknown(String),
-    /// The disk of the log is full. Nothing was done.
+    /// The log's disk is full. The command was not applied.
     #[error("the disk that holds the log of group {0} is full: make room there; it goes on by itself")]
     Full(String),
-    /// The group stopped. Whether the command is done shows after the next start.
+    /// The group stopped. The outcome is unknown until the next start.
     #[error("group {group} has stopped: {why}")]
     Stopped {
-        /// The name of the group.
         group: String,
-        /// What stopped it.
+        /// The reason for the stop.
         why: String,
     },
 }
@@ -161,26 +151,24 @@ impl From<ProposeError> for Failure {
 /// Why a read could not be made linearizable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Another member leads, or none.
+    /// This member is not the leader.
     #[error("this member does not lead group {group}{}", who_leads(leader.as_ref()))]
     NotLeader {
-        /// The name of the group.
         group: String,
-        /// Who leads, where known.
+        /// The current leader, if known.
         leader: Option<Leader>,
     },
-    /// No majority answered in time.
+    /// No quorum answered in time.
     #[error("group {0} has no majority that answers")]
     NoMajority(String),
-    /// Too many reads wait.
+    /// Too many reads are queued.
     #[error("group {0} has too many reads waiting")]
     Overloaded(String),
     /// The group stopped.
     #[error("group {group} has stopped: {why}")]
     Stopped {
-        /// The name of the group.
         group: String,
-        /// What stopped it.
+        /// The reason for the stop.
         why: String,
     },
 }
@@ -196,12 +184,10 @@ impl From<ReadError> for Failure {
     }
 }
 
-/// Why a group did not end cleanly. It has ended all the same.
+/// A failure during shutdown. The group has stopped regardless.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("group {group} did not end cleanly: {what}")]
 pub struct ShutdownError {
-    /// The name of the group.
     pub group: String,
-    /// What went wrong.
     pub what: String,
 }

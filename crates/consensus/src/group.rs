@@ -1,4 +1,4 @@
-//! One Raft group as its owner uses it.
+//! The public handle to a Raft group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,12 @@ use crate::snapshot::HeldSnapshot;
 use crate::transport::{Acks, ArrivingParts, CallKind, Envelope};
 use crate::types::Raft;
 
-/// Commands that wait at the end have so long to be done.
+/// How long a shutdown waits for queued commands to finish.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(3);
-/// Whoever waits for a snapshot looks this often.
+/// Polling interval while waiting for a snapshot.
 const SNAPSHOT_LOOK: Duration = Duration::from_millis(50);
 
-/// One Raft group. Cheap to clone; ends by [`Group::shutdown`].
+/// Handle to a Raft group. Cheap to clone. Stop the group with [`Group::shutdown`].
 #[derive(Clone)]
 pub struct Group {
     pub(crate) inner: Arc<Inner>,
@@ -43,7 +43,7 @@ pub(crate) struct Inner {
     pub(crate) applier: Applier,
     pub(crate) counters: Arc<ProposalCounters>,
     pub(crate) ready: watch::Receiver<Option<u64>>,
-    /// What it waits for before it belongs to a group.
+    /// Why this member is still waiting to bootstrap or join the group.
     pub(crate) news: watch::Receiver<Option<String>>,
     pub(crate) members: Members,
     pub(crate) contacts: Contacts,
@@ -59,11 +59,11 @@ pub(crate) struct Inner {
 }
 
 impl Group {
-    /// Has `command` applied, durably on a majority, and returns its reply. Commands that wait share a log entry and a
-    /// sync. Once called, the command is proposed even if the caller no longer waits.
+    /// Commits `command` durably on a quorum, applies it and returns its reply. Queued commands share one log
+    /// entry and one sync. A queued command is proposed even if the caller stops waiting.
     ///
     /// # Errors
-    /// See [`ProposeError`]: `Unknown` and `Stopped` leave open whether the command is done.
+    /// See [`ProposeError`]. After `Unknown` or `Stopped`, the command may or may not have been applied.
     pub async fn propose(&self, command: Bytes) -> Result<Bytes, ProposeError> {
         let group = || self.inner.name.clone();
         if command.len() > COMMAND_BYTES_MAX {
@@ -78,7 +78,7 @@ impl Group {
             return Err(ProposeError::Full(group()));
         }
         if !self.inner.raft.server_metrics().borrow().state.is_leader() && self.stopped().is_none() {
-            // It need not wait for what a former leadership still has in flight.
+            // Fail now instead of queuing after proposals that are still in flight from an earlier term.
             return Err(ProposeError::NotLeader { group: group(), leader: self.leader() });
         }
         let (reply, answer) = oneshot::channel();
@@ -91,8 +91,9 @@ impl Group {
         answer.await.map_err(|_| stopped())?
     }
 
-    /// After it, local state is linearizable: it holds everything that was acknowledged before the call. A majority has
-    /// said after the call that this member leads; a group whose only voter is this member answers at once.
+    /// Waits until the local state contains every write acknowledged before the call, which makes a following
+    /// read linearizable. A quorum must confirm this member's leadership after the call starts. A sole voter
+    /// returns immediately.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -103,7 +104,8 @@ impl Group {
             ReadError::Stopped { group: group(), why }
         };
         if self.leads_alone() {
-            // Nobody else can have committed anything, and replies leave only after the state has changed.
+            // No other member can have committed anything, and replies are sent only after their commands are
+            // applied.
             return Ok(());
         }
         let Some(queue) = self.inner.reads.lock().clone() else { return Err(stopped()) };
@@ -127,13 +129,13 @@ impl Group {
             && self.inner.proposals.lock().is_some()
     }
 
-    /// The term in which this member leads and has caught up; `None` while it does not. For owners whose duties begin
-    /// and end with the leadership.
+    /// Watches the term in which this member is the leader and has caught up, or `None` while it is not.
+    /// Intended for work that runs only on the leader.
     pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         self.inner.ready.clone()
     }
 
-    /// Who leads, where known.
+    /// The current leader, if known.
     pub fn leader(&self) -> Option<Leader> {
         let metrics = self.inner.raft.server_metrics();
         let now = metrics.borrow();
@@ -141,7 +143,7 @@ impl Group {
         Leader::of(now.current_leader, node)
     }
 
-    /// Where the leader is reached, where known.
+    /// The leader's address, if known.
     pub fn leader_address(&self) -> Option<String> {
         self.leader().map(|leader| leader.address).filter(|address| !address.is_empty())
     }
@@ -156,8 +158,8 @@ impl Group {
         &self.inner.name
     }
 
-    /// Has `member` at `address` follow without a vote. New members ask for it themselves; a learner that was at the same
-    /// address before makes place.
+    /// Adds `member` at `address` as a learner, replacing any earlier learner at that address. New members
+    /// request this themselves.
     ///
     /// # Errors
     /// See [`MembersError`].
@@ -165,7 +167,7 @@ impl Group {
         self.inner.members.add_learner(member, address).await
     }
 
-    /// Whether [`Group::promote`] would be tried.
+    /// Checks the preconditions of [`Group::promote`] without changing anything.
     ///
     /// # Errors
     /// See [`MembersError`].
@@ -173,7 +175,7 @@ impl Group {
         self.inner.members.may_promote(member)
     }
 
-    /// Whether [`Group::remove_member`] would be tried.
+    /// Checks the preconditions of [`Group::remove_member`] without changing anything.
     ///
     /// # Errors
     /// See [`MembersError`].
@@ -181,7 +183,7 @@ impl Group {
         self.inner.members.may_remove(member).map(drop)
     }
 
-    /// Makes a learner that has caught up a voter.
+    /// Promotes a learner that has caught up to voter.
     ///
     /// # Errors
     /// See [`MembersError`].
@@ -189,19 +191,19 @@ impl Group {
         self.inner.members.promote(member).await
     }
 
-    /// Removes a member. It must not come back under its id; with an empty directory it may join anew.
+    /// Removes a member. It must not return under the same id, but may rejoin with an empty directory.
     ///
     /// # Errors
-    /// See [`MembersError`]; a removal that would leave no majority that answers is refused.
+    /// See [`MembersError`]. The removal is rejected if it would leave no reachable quorum.
     pub async fn remove_member(&self, member: MemberId) -> Result<(), MembersError> {
         self.inner.members.remove(member).await
     }
 
-    /// The newest version of its commands that the state machines of all members know, learners' too. Each of the others is asked now:
-    /// who joins later finds in the log what was agreed on.
+    /// Queries all other members, including learners, and returns the newest command version that every state
+    /// machine supports. A member that joins later finds the agreed version in the log.
     ///
     /// # Errors
-    /// Says which member does not answer, and why.
+    /// Names the member that did not answer, and the cause.
     pub async fn state_version_of_all(&self) -> Result<u8, String> {
         let inner = &self.inner;
         let others: Vec<(MemberId, String)> = {
@@ -218,7 +220,7 @@ impl Group {
         Ok(known.into_iter().fold(inner.receiver.state_version, u8::min))
     }
 
-    /// Takes a message of another member in, and gives the answer.
+    /// Handles a message from another member and returns the encoded reply.
     ///
     /// # Errors
     /// See [`Refusal`].
@@ -226,27 +228,28 @@ impl Group {
         self.inner.receiver.call(kind, envelope).await
     }
 
-    /// Takes a snapshot of another member in, part by part.
+    /// Receives a snapshot from another member as a stream of parts.
     ///
     /// # Errors
-    /// See [`Refusal`]; what goes wrong later is in the stream.
+    /// See [`Refusal`]. Later failures are reported in the returned stream.
     pub async fn receive_snapshot(&self, parts: ArrivingParts) -> Result<Acks, Refusal> {
         self.inner.receiver.clone().snapshot(parts).await
     }
 
-    /// Makes a snapshot now rather than when the next is due. Returns once it is asked for.
+    /// Requests a snapshot now. Does not wait for it to be built.
     ///
     /// # Errors
-    /// When the group has stopped.
+    /// Fails if the group has stopped.
     pub async fn snapshot(&self) -> Result<(), ProposeError> {
         let asked = self.inner.raft.trigger().snapshot().await;
         asked.map_err(|e| ProposeError::Stopped { group: self.inner.name.clone(), why: e.to_string() })
     }
 
-    /// A snapshot that holds all that this member had applied before the call; made now where there is none yet.
+    /// Returns a snapshot that contains everything this member applied before the call, building one if
+    /// necessary.
     ///
     /// # Errors
-    /// When the group has stopped.
+    /// Fails if the group has stopped.
     pub async fn snapshot_of_now(&self) -> Result<HeldSnapshot, ProposeError> {
         let Reached::At(wanted) = *self.inner.applier.reached().borrow() else {
             let why = "its state comes no further".to_owned();
@@ -257,7 +260,7 @@ impl Group {
             if let Some(current) = current.filter(|current| current.meta.last_log_id >= wanted) {
                 return Ok(HeldSnapshot(current));
             }
-            // One that was under way already may be of a moment before.
+            // A snapshot already in progress may be too old, so request one on every iteration.
             self.snapshot().await?;
             tokio::time::sleep(SNAPSHOT_LOOK).await;
         }
@@ -267,18 +270,19 @@ impl Group {
         self.inner.raft.metrics().borrow().running_state.as_ref().err().map(ToString::to_string)
     }
 
-    /// Comes back once the group has stopped, for whatever reason: it does nothing any more until the next start.
+    /// Waits until the group has stopped, for any reason. A stopped group does nothing until the next start.
     pub async fn gone(&self) {
-        // Of what the library tells, this changes least: whoever waits here is not woken by every entry. It ends with the library, also
-        // where that panicked.
+        // This is the openraft channel that changes least often, so the waiter does not wake for every entry.
+        // It closes when openraft stops, even after a panic.
         let mut part = self.inner.raft.server_metrics();
         while part.changed().await.is_ok() {}
     }
 
-    /// Finishes the commands that wait, then ends: threads, files, directory lock. The state machine is dropped.
+    /// Finishes queued commands, stops the threads, closes the files and releases the directory lock. Drops
+    /// the state machine.
     ///
     /// # Errors
-    /// When something of the group had failed before.
+    /// Fails if the group had already stopped because of an error.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         let failed = self.stopped();
         self.end().await;
@@ -297,7 +301,7 @@ impl Group {
             match tokio::time::timeout(SHUTDOWN_WAIT, &mut proposer).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::error!(group = inner.name, %error, "the proposer failed"),
-                // No majority: the callers learn that the group has stopped, and that it may be done all the same.
+                // No quorum. The callers get `Stopped`, which means that their commands may still be applied.
                 Err(_) => proposer.abort(),
             }
         }
@@ -313,7 +317,7 @@ impl Group {
 
 #[cfg(test)]
 impl Group {
-    /// Ends as a process that is killed does, but for what the test's own process must have back.
+    /// Stops like a killed process, but releases the resources that the test process needs back.
     pub(crate) async fn crash(&self) {
         if let Some(proposer) = self.inner.proposer.lock().take() {
             proposer.abort();

@@ -1,4 +1,4 @@
-//! Whose directory it is.
+//! The `identity` file, which records the cluster, group and member that own a directory.
 
 use std::io;
 use std::path::Path;
@@ -26,12 +26,13 @@ impl Identity {
     }
 }
 
-/// Of which cluster the member is that a directory belongs to; `None` where it belongs to none.
+/// The cluster id in the directory's identity file, or `None` if there is no such file.
 pub(crate) fn cluster(disk: &dyn Disk, dir: &Path) -> Result<Option<ClusterId>, StartError> {
     Ok(KIND.read::<Identity>(disk, &dir.join("identity"))?.map(|identity| identity.cluster))
 }
 
-/// Whose directory it is: marks a new one as the wanted member's, or as one that `draw` gives; refuses another's.
+/// Checks the directory's identity against `config` and returns the member id. A new directory gets the
+/// configured id, or else one from `draw`.
 pub(crate) fn check(
     disk: &dyn Disk,
     config: &GroupConfig,
@@ -56,7 +57,8 @@ pub(crate) fn check(
     }
 }
 
-/// A directory without an identity must be empty: a log whose identity file was lost is no new member.
+/// A directory without an identity file must be empty, so that a member that lost the file is not mistaken
+/// for a new one.
 fn refuse_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     let names = disk.read_dir(dir).map_err(|source: io::Error| StartError::Io {
         what: "can't list",

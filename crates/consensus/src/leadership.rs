@@ -1,4 +1,5 @@
-//! Knows when this member leads, has caught up, and is still heard by a majority: only then may it serve.
+//! Tracks whether this member may serve requests: it must be the leader, have caught up, and be in contact
+//! with a quorum.
 
 use std::time::Duration;
 
@@ -10,21 +11,21 @@ use crate::limits::RAFT_BACKOFF_MAX;
 use crate::members::Members;
 use crate::types::{Batch, Raft};
 
-/// What the watch over a group's leadership needs.
+/// State of the task that tracks leadership.
 pub(crate) struct Leadership {
     pub(crate) group: String,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
-    /// Where this member says that it is reached; empty where nobody else need reach it.
+    /// This member's advertised address. Empty if no other member needs to reach it.
     pub(crate) address: String,
-    /// A leader that no majority has answered for so long no longer counts as one.
+    /// The leader stops serving if no quorum has answered for this long.
     pub(crate) silence_max: Duration,
-    /// The term in which this member leads, once an entry of that term is applied here: then everything that was ever
-    /// acknowledged is applied too.
+    /// The term in which this member leads. Set once an entry of that term is applied locally, which implies
+    /// that all acknowledged entries are applied.
     pub(crate) ready: watch::Sender<Option<u64>>,
 }
 
-/// However the watch ends: nobody may go on as if this member led.
+/// Clears `ready` however the task ends, so that no caller keeps acting as the leader.
 impl Drop for Leadership {
     fn drop(&mut self) {
         self.show(None);
@@ -58,8 +59,8 @@ impl Leadership {
             let changed = match tokio::time::timeout(self.silence_max, metrics.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
-                    // The library works on nothing while it waits for the disk: it sends no heartbeat, and what it said
-                    // last says nothing any more. Others may elect a leader meanwhile, if there are others.
+                    // openraft does nothing while it is blocked on the disk: it sends no heartbeats, and its
+                    // metrics are stale. Other voters may elect a new leader meanwhile.
                     if !alone {
                         self.show(None);
                     }
@@ -79,15 +80,15 @@ impl Leadership {
         }
     }
 
-    /// The library leaves a leader that nobody hears in its place. It can't commit anything, nor confirm a read; its
-    /// owner must not go on as if it could.
+    /// Whether a quorum has answered recently. openraft does not make an isolated leader step down, although
+    /// that leader can neither commit entries nor confirm reads.
     fn is_heard(&self, now: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
         let silent = now.millis_since_quorum_ack.map(Duration::from_millis);
         silent.is_some_and(|silent| silent <= self.silence_max)
     }
 
-    /// Writes an empty entry of this leader: of its own one the library does not say when it is applied. Gives the term in
-    /// which it was; none where the leadership was lost meanwhile.
+    /// Commits an empty entry, because openraft does not report when its own first entry of the term is
+    /// applied. Returns the term, or `None` if leadership was lost meanwhile.
     async fn catch_up(
         &self,
         metrics: &mut watch::Receiver<RaftMetrics<u64, openraft::BasicNode>>,
@@ -108,7 +109,7 @@ impl Leadership {
                 changed = metrics.changed() => {
                     let now = metrics.borrow();
                     let leads = now.state.is_leader().then_some(now.current_term);
-                    // Nobody may ever answer what a leadership that is over has written.
+                    // A write from a term that has ended may never be answered.
                     if changed.is_err() || leads != term || now.running_state.is_err() {
                         return None;
                     }
@@ -117,13 +118,14 @@ impl Leadership {
         }
     }
 
-    /// A new leader finishes what the one before left half done, and has itself reached where it is.
+    /// Completes any membership change that the previous leader left unfinished, and updates this member's
+    /// recorded address.
     fn set_right(&self) {
         let (members, address) = (self.members.clone(), self.address.clone());
         tokio::spawn(async move {
             while let Err(error) = members.set_right(&address).await {
                 tracing::debug!(%error, "the members could not be set right");
-                // Who waited for this leader may have joined a moment earlier.
+                // A member that was waiting for a leader may have just asked to join. Retry in that case.
                 if !matches!(error, MembersError::InProgress) {
                     return;
                 }

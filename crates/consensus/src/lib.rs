@@ -1,8 +1,8 @@
-//! A replicated log of opaque commands in front of a state machine: openraft behind a thin seam.
+//! A replicated log of opaque commands that drives a state machine. A thin layer over openraft.
 //!
-//! The owner gives a [`StateMachine`] and proposes commands; this crate keeps the log on disk, gathers commands into
-//! proposals so that they share a sync, applies them in order on one thread, takes snapshots and purges the log below
-//! them. It knows nothing of what the commands mean.
+//! The caller supplies a [`StateMachine`] and proposes commands. This crate stores the log, batches commands
+//! so that they share a sync, applies them in order on one thread, takes snapshots and purges the log below
+//! them. It does not interpret the commands.
 
 mod alone;
 mod apply;

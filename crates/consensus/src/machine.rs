@@ -1,4 +1,4 @@
-//! What a group replicates into: the state machine, as the consensus sees it.
+//! The interface between a group and its replicated state machine.
 
 use std::io;
 use std::path::Path;
@@ -6,48 +6,47 @@ use std::path::Path;
 use bytes::Bytes;
 use hay_common::disk::is_full;
 
-/// A place in the log. Orders by index within one history.
+/// A position in the log. Within one history, positions are ordered by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// The number of the entry, from 0 (the first membership).
+    /// The entry's index. Index 0 is the first membership entry.
     pub index: u64,
     /// The term of the leader that wrote it.
     pub term: u64,
 }
 
-/// Why a state machine could not do what it was told. Each stops the group: state that may have diverged
-/// must not go on. Only where a snapshot meets a full disk it is tried again.
+/// A state machine failure. Any error stops the group, because the state may have diverged. The exception is
+/// a snapshot operation on a full disk, which is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The disk said no.
+    /// A disk operation failed.
     #[error("{what}")]
     Io {
-        /// What was being done, with the path.
+        /// The operation that failed, including the path.
         what: String,
-        /// The disk's own words.
         #[source]
         source: io::Error,
     },
-    /// Stored state contradicts itself.
+    /// The stored state is inconsistent.
     #[error("{0}")]
     Corrupt(String),
-    /// Stored state was written by a later version of this program.
+    /// A newer release wrote the stored state.
     #[error("{what} has format {found}; this program knows formats up to {known}: use the newer program")]
     NewerVersion {
-        /// What was read, with the path.
+        /// The data that was read, including the path.
         what: String,
-        /// The format that was found.
+        /// Its format version.
         found: u32,
-        /// The newest that is known.
+        /// The newest supported format version.
         known: u32,
     },
-    /// The storage engine below the state machine said no.
+    /// The underlying storage engine failed.
     #[error("the storage engine failed")]
     Engine(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl StateError {
-    /// Whether the disk was full. Engines below a state machine pass on nothing but the system's words.
+    /// Whether the disk was full. Storage engines expose only the system's error text, so this matches on it.
     pub(crate) fn is_full(&self) -> bool {
         match self {
             Self::Io { source, .. } => is_full(source),
@@ -57,36 +56,41 @@ impl StateError {
     }
 }
 
-/// Deterministic state behind a replicated log. Owned by one thread of its group; never called concurrently.
+/// A deterministic state machine driven by a replicated log. One thread of its group owns it, so calls are
+/// never concurrent.
 pub trait StateMachine: Send + 'static {
-    /// The `applied` that came with the last [`apply`](Self::apply) or [`install`](Self::install) which this
-    /// machine still has; `None` for a new one. What follows it is applied again.
-    ///
-    /// # Errors
-    /// When it can't be read.
+    /// Returns the `applied` value of the last [`apply`](Self::apply) or [`install`](Self::install) that the
+    /// state still reflects, or `None` for a new machine. Later entries are replayed.
     fn applied(&self) -> Result<Option<Bytes>, StateError>;
 
-    /// Applies the commands of several log entries as ONE atomic write together with `applied` (opaque, returned by
-    /// [`applied`](Self::applied) later). One reply for each command, in order. `commands` may be empty: `applied`
-    /// is to be kept all the same. Need not be durable before [`snapshot`](Self::snapshot): the log is.
+    /// Applies the commands of one or more log entries and stores `applied`, all in one atomic write.
+    /// `applied` is opaque and is returned later by [`applied`](Self::applied). It must be stored even if
+    /// `commands` is empty.
+    ///
+    /// Returns one reply per command, in order. The write need not be durable until
+    /// [`snapshot`](Self::snapshot), because the log is.
     ///
     /// # Errors
-    /// Any error stops the group. What a command may not do is a reply, not an error.
+    /// Any error stops the group. A rejected command must be reported in its reply instead.
     fn apply(&mut self, commands: Vec<Bytes>, applied: Bytes) -> Result<Vec<Bytes>, StateError>;
 
-    /// Called when the replies to what was applied have left: for work that nobody is to wait for. A machine must do without it, too.
+    /// Called after the replies have been sent, for deferred work that callers should not wait for. The
+    /// machine must also work if this is never called.
     fn rest(&mut self) {}
 
-    /// Makes all that was applied durable, and puts a self-contained copy into the empty directory `dir` (synced,
-    /// the directory too). The log is purged only below this.
+    /// Makes all applied changes durable and writes a self-contained copy into the empty directory `dir`. The
+    /// files and the directory must be synced. The log is purged only below such a snapshot.
     ///
     /// # Errors
-    /// Any error stops the group, but for a full disk: then it is asked again later, with an empty directory.
+    /// Any error except a full disk stops the group. After a full disk, the call is repeated later with an
+    /// empty directory.
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError>;
 
-    /// Replaces the state by the copy in `dir`, durably; `applied` as in [`apply`](Self::apply). `dir` must stay as it is.
+    /// Durably replaces the state with the copy in `dir`, which must not be modified. `applied` is as in
+    /// [`apply`](Self::apply).
     ///
     /// # Errors
-    /// Any error stops the group, but for a full disk: then it is asked again, and must find what it needs as it was.
+    /// Any error except a full disk stops the group. After a full disk the call is repeated, so a failed
+    /// attempt must leave intact what the retry needs.
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError>;
 }

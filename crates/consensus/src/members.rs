@@ -1,4 +1,4 @@
-//! Changing who belongs to a group. Only its leader can; every change is an entry of the log.
+//! Membership changes. Only the leader can make them, and each is a log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::types::Raft;
 
 type ChangeError = RaftError<u64, ClientWriteError<u64, BasicNode>>;
 
-/// A member that answered within this many election timeouts counts as reached.
+/// A member counts as reachable if it answered within this many election timeouts.
 const REACHED_WITHIN: u32 = 3;
 
-/// The members of one group, for its leader to change.
+/// Handle through which the leader changes a group's membership.
 #[derive(Clone)]
 pub(crate) struct Members {
     pub(crate) group: String,
@@ -30,7 +30,7 @@ pub(crate) struct Members {
     pub(crate) election_max: Duration,
 }
 
-/// The members as this one knows them.
+/// This member's view of the current membership.
 struct Now {
     nodes: BTreeMap<u64, String>,
     voters: BTreeSet<u64>,
@@ -51,7 +51,7 @@ impl Members {
         Ok(Now { nodes, voters: now.membership_config.voter_ids().collect() })
     }
 
-    /// A new member asked for it: becomes a learner. One that is known has its address brought up to date.
+    /// Handles a join request. Adds a new member as a learner, or updates the address of a known one.
     pub(crate) async fn take_in(&self, member: MemberId, address: &str) -> Result<(), MembersError> {
         let now = self.now()?;
         match now.nodes.get(&member.0) {
@@ -61,11 +61,12 @@ impl Members {
         }
     }
 
-    /// Has `member` reached at `address` from now on.
+    /// Changes the recorded address of `member`.
     pub(crate) async fn readdress(&self, member: MemberId, address: &str) -> Result<(), MembersError> {
         check_address(address)?;
         let nodes = BTreeMap::from([(member.0, BasicNode::new(address))]);
-        // Only the address of a member that is known by its id: the library's warning is of giving an id to another.
+        // openraft warns that `SetNodes` can give an id to a different node. Here only the address of the
+        // same member changes.
         self.change(ChangeMembers::SetNodes(nodes), true).await
     }
 
@@ -75,7 +76,8 @@ impl Members {
         if now.voters.contains(&member.0) {
             return Err(MembersError::Voter(member));
         }
-        // Learners that were at the same address lost their directories before they ever counted for anything.
+        // Earlier learners at this address have lost their directories. They never counted towards a quorum,
+        // so removing them is safe.
         let gone: BTreeSet<u64> = now
             .nodes
             .iter()
@@ -94,7 +96,7 @@ impl Members {
         self.change(ChangeMembers::AddNodes(nodes), true).await
     }
 
-    /// Whether a learner could become a voter.
+    /// Checks that `member` is a reachable learner that has caught up.
     pub(crate) fn may_promote(&self, member: MemberId) -> Result<(), MembersError> {
         let now = self.now()?;
         if now.voters.contains(&member.0) {
@@ -116,7 +118,7 @@ impl Members {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([member.0])), true).await
     }
 
-    /// Whether a member could be removed, and whether it votes.
+    /// Checks that `member` can be removed, and returns whether it is a voter.
     pub(crate) fn may_remove(&self, member: MemberId) -> Result<bool, MembersError> {
         let now = self.now()?;
         if !now.nodes.contains_key(&member.0) {
@@ -147,7 +149,7 @@ impl Members {
         self.change(change, false).await
     }
 
-    /// Finishes a change that stopped between its two steps, and records where this member is reached now.
+    /// Completes a change that was interrupted in joint consensus, and records this member's current address.
     pub(crate) async fn set_right(&self, address: &str) -> Result<(), MembersError> {
         let now = self.now()?;
         let unfinished = {
@@ -166,7 +168,7 @@ impl Members {
         Ok(())
     }
 
-    /// Entries that each other member lacks, as the leader knows it.
+    /// How many entries each other member is missing, as far as the leader knows.
     pub(crate) fn lags(&self) -> BTreeMap<u64, Option<u64>> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -179,7 +181,7 @@ impl Members {
         member == self.member.0 || self.has_heard(member, self.election_max * REACHED_WITHIN)
     }
 
-    /// Whether another member has answered this one within that time.
+    /// Whether `member` has answered within the last `within`.
     pub(crate) fn has_heard(&self, member: u64, within: Duration) -> bool {
         let heard = self.contacts.lock().get(&member).and_then(|contact| contact.heard);
         heard.is_some_and(|heard| self.clock.monotonic().saturating_sub(heard) <= within)
@@ -188,11 +190,11 @@ impl Members {
     async fn change(&self, change: ChangeMembers<u64, BasicNode>, retain: bool) -> Result<(), MembersError> {
         let changed = async {
             let changed = self.raft.change_membership(change, retain).await?;
-            // What is decided next is decided by what the metrics say, which come a little later.
+            // Later decisions read the metrics, which lag slightly, so wait until they show the change.
             let mut metrics = self.raft.server_metrics();
             let shown =
                 metrics.wait_for(|now| now.membership_config.log_id().as_ref() >= Some(&changed.log_id));
-            // A member that stops says so to whoever asks it next.
+            // If this member has stopped, the next call reports it.
             let _ = shown.await;
             Ok(())
         };

@@ -1,4 +1,5 @@
-//! How openraft reaches the other members: its requests become envelopes that a [`Transport`](crate::transport) carries.
+//! openraft's network layer. Wraps its requests in envelopes and sends them through a
+//! [`Transport`](crate::transport).
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -34,19 +35,20 @@ use crate::wire::{self, Malformed, SnapshotHead};
 
 type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 
-/// What this member knows of reaching another.
+/// The connection status of another member.
 #[derive(Debug, Clone)]
 pub(crate) struct Contact {
     /// When it last answered, on the monotonic clock.
     pub(crate) heard: Option<Duration>,
-    /// Why it last did not, if it has not since.
+    /// The error of the last call, if that call failed.
     pub(crate) problem: Option<String>,
 }
 
-/// What is known of reaching the others. Bounded by the members there ever were in one process's life.
+/// Connection status by member id. Bounded by the number of members that existed during the life of the
+/// process.
 pub(crate) type Contacts = Arc<Mutex<BTreeMap<u64, Contact>>>;
 
-/// Reaches the members of one group.
+/// Sends messages to the other members of one group.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) cluster: ClusterId,
@@ -57,7 +59,7 @@ pub(crate) struct Network {
     pub(crate) random: SharedRandom,
     pub(crate) clock: SharedClock,
     pub(crate) contacts: Contacts,
-    /// Told when this member is refused a vote that it should have had: see [`is_blocked`].
+    /// Notified when a candidate with a shorter log refuses its vote to this member; see [`is_blocked`].
     pub(crate) blocked: Arc<Notify>,
 }
 
@@ -73,7 +75,7 @@ impl Network {
         }
     }
 
-    /// Asks whoever is at `address`, outside of what the consensus sends.
+    /// Sends a request that is not part of Raft itself, such as a bootstrap call, to the server at `address`.
     pub(crate) async fn ask(
         &self,
         address: &str,
@@ -83,20 +85,20 @@ impl Network {
     ) -> Result<Bytes, String> {
         let envelope = self.envelope(to, body);
         let call = self.transport.call(address, kind, envelope, RAFT_FORMATION_TIMEOUT);
-        // The transport keeps the time too; a peer that hangs must not hold up the others.
+        // Enforce the timeout here as well as in the transport, so that a hung peer cannot delay the others.
         match tokio::time::timeout(RAFT_FORMATION_TIMEOUT, call).await {
             Ok(answer) => answer.map_err(|e| e.to_string()),
             Err(_) => Err("no answer in time".to_owned()),
         }
     }
 
-    /// What whoever is at `address` says of itself.
+    /// Asks the server at `address` to describe its state.
     pub(crate) async fn describe(&self, address: &str, to: Option<MemberId>) -> Result<Description, String> {
         let said = self.ask(address, CallKind::Describe, to, Bytes::new()).await?;
         wire::decode(&said).map_err(|e| e.to_string())
     }
 
-    /// Pauses that grow to a bound, each shortened at random: members that failed together don't come back together.
+    /// Capped exponential backoff with jitter, so that members that failed together do not retry together.
     pub(crate) fn pauses(&self) -> impl Iterator<Item = Duration> + Send + use<> {
         let random = self.random.clone();
         let policy = RetryPolicy {
@@ -116,7 +118,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The way to one member. Connections are the transport's: making one of these costs nothing.
+/// openraft's client for one member. Cheap to create, because the transport owns the connections.
 pub(crate) struct Way {
     network: Network,
     target: u64,
@@ -124,8 +126,9 @@ pub(crate) struct Way {
     under_way: Option<UnderWay>,
 }
 
-/// Entries that are being sent. openraft gives a call up after one heartbeat; a large one over a slow way, or to a slow
-/// disk, would be cut and begun again for ever. It goes on instead, and the next try waits for its answer.
+/// An `AppendEntries` call in flight. openraft abandons a call after one heartbeat, so a large call over a
+/// slow link or to a slow disk would restart forever. Instead the call keeps running, and the retry waits for
+/// its response.
 struct UnderWay {
     vote: Vote,
     previous: Option<LogId>,
@@ -149,7 +152,7 @@ impl Way {
         }
     }
 
-    /// The answer to the entries under way, and the last of them.
+    /// Waits for the call in flight. Returns its response and the id of the last entry that it sent.
     async fn answered(&mut self) -> Result<(AppendEntriesResponse<u64>, Option<LogId>), CallError> {
         let gone = || CallError::Unreachable(Unreachable::new(&Malformed));
         let under_way = self.under_way.as_mut().ok_or_else(gone)?;
@@ -174,7 +177,8 @@ impl Way {
         answer.map_err(|e| CallError::Unreachable(Unreachable::new(&e)))
     }
 
-    /// A refusal is said once when it begins; a silent peer is what its server's own log is for.
+    /// Records the result of a call. A rejection is logged once, when it first occurs. An unresponsive peer
+    /// is not logged here; its own log has the cause.
     fn note(&self, error: Option<&TransportError>) {
         let mut contacts = self.network.contacts.lock();
         let contact = contacts.entry(self.target).or_insert(Contact { heard: None, problem: None });
@@ -225,7 +229,7 @@ impl RaftNetwork<Types> for Way {
             self.under_way = Some(UnderWay { vote, previous, last, answer });
         }
         match self.answered().await? {
-            // There may be more entries by now than were sent then.
+            // The retry may contain more entries than the original call sent.
             (AppendEntriesResponse::Success, sent) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(sent))
             }

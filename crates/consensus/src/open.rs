@@ -1,4 +1,5 @@
-//! Opening a member's directory: identity, snapshots, log and state must fit together before anything runs.
+//! Opens a member's directory and checks that its identity, snapshots, log and state are consistent before
+//! Raft starts.
 
 use std::io;
 use std::path::Path;
@@ -20,7 +21,7 @@ use crate::machine::{StateError, StateMachine};
 use crate::snapshot::Snapshots;
 use crate::types::LogId;
 
-/// A member's parts, ready to run.
+/// The opened components of a member.
 pub(crate) struct Opened {
     pub(crate) lock: Box<dyn DirLock>,
     pub(crate) log: LogHandle,
@@ -32,7 +33,7 @@ pub(crate) struct Opened {
     pub(crate) empty: bool,
 }
 
-/// Opens or makes everything in `config.dir`. Blocks.
+/// Opens or creates everything in `config.dir`. Blocks.
 pub(crate) fn open(
     config: &GroupConfig,
     mut machine: Box<dyn StateMachine>,
@@ -45,7 +46,7 @@ pub(crate) fn open(
         move |source: io::Error| StartError::Io { what, path, source }
     };
     disk.create_dir_all(dir).map_err(io_at("can't create", dir))?;
-    // Its name has to outlive a power loss too: a member whose directory is not there looks like a new one.
+    // The directory entry must survive a power loss too, because a member without its directory looks new.
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         disk.sync_dir(parent).map_err(io_at("can't sync", parent))?;
     }
@@ -81,7 +82,8 @@ pub(crate) fn open(
     }
 }
 
-/// 52 bits: no two are alike, and every program that reads JSON can hold them. 0 to 2^16 are left for people and tests.
+/// Picks a random 52-bit id: large enough to avoid collisions, and small enough for any JSON parser. Ids up
+/// to 2^16 are reserved for manual assignment and tests.
 fn draw_member(random: &dyn Random) -> MemberId {
     loop {
         let id = random.u64() >> 12;
@@ -91,8 +93,9 @@ fn draw_member(random: &dyn Random) -> MemberId {
     }
 }
 
-/// Whoever led has to be elected again, in a later term. openraft would have it lead on in the same one; but where its log has lost entries that
-/// others hold, as earlier programs' could with `async`, it would give their ids to new ones. This is not written down: each start does it.
+/// Forces a former leader to win a new election in a later term. openraft would let it resume its old term.
+/// If its log had lost entries that others hold, as was possible with `async` in older releases, it would
+/// reuse their ids. The change is not persisted; every start repeats it.
 fn lead_no_more(log: &LogHandle, member: MemberId) {
     let mut vote = log.shared.vote.lock();
     if let Some(own) = vote.as_mut().filter(|vote| vote.leader_id.node_id == member.0) {
@@ -112,8 +115,9 @@ fn start_applier(
     })
 }
 
-/// A crash after a received snapshot was kept and before the log below it was purged leaves a log that ends below the state.
-/// openraft purges it where it is older by term too; an entry of a later term that nobody ever took may stand there as well.
+/// Purges a log that ends below the applied state, which happens after a crash between storing a received
+/// snapshot and purging. openraft does this only if the log's last term is older too, but the log may end
+/// with an uncommitted entry from a later term.
 fn finish_purge(log: &LogHandle, applied: Option<LogId>) -> io::Result<()> {
     let last = log.shared.index.lock().last();
     match applied {
@@ -130,7 +134,7 @@ fn finish_purge(log: &LogHandle, applied: Option<LogId>) -> io::Result<()> {
     }
 }
 
-/// Whether the member is new; an error where log and state can't belong together.
+/// Checks that the log and the state are consistent, and returns whether the member is new.
 fn check_together(
     config: &GroupConfig,
     log: &LogHandle,
@@ -149,7 +153,7 @@ fn check_together(
         )));
     }
     let snapshot = snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id);
-    // With `async` a power loss may take more of the log than of the state. With `sync` it can't.
+    // With `async`, a power loss can leave the log shorter than the state. With `sync` it cannot.
     if applied.last > last && applied.last > snapshot && config.durability == Durability::Sync {
         let (state, log) = (applied.last.map_or(0, |id| id.index), last.map_or(0, |id| id.index));
         return Err(corrupt(format!("the state holds entry {state}, but the log ends at {log}")));

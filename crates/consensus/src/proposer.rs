@@ -1,4 +1,5 @@
-//! Gathers commands while proposals are in flight, so that many share one log entry and one sync.
+//! Group commit: batches commands while proposals are in flight, so that many share one log entry and one
+//! sync.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -20,20 +21,20 @@ type WriteError = RaftError<u64, ClientWriteError<u64, openraft::BasicNode>>;
 
 type Caller = oneshot::Sender<Result<Bytes, ProposeError>>;
 
-/// A command and who waits for its reply. Once queued it is proposed, whether its caller still waits or not.
+/// A queued command and its reply channel. It is proposed even if the caller stops waiting.
 pub(crate) struct Waiting {
     pub(crate) command: Bytes,
     pub(crate) reply: Caller,
 }
 
-/// Work since the start.
+/// Totals since startup.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalCounters {
     pub(crate) proposals: AtomicU64,
     pub(crate) commands: AtomicU64,
 }
 
-/// The same for the metrics: to find them by name costs more than to count.
+/// Metric handles, cached because a lookup by name costs more than the increment.
 struct Counted {
     proposals: Counter,
     commands: Counter,
@@ -48,12 +49,13 @@ impl Counted {
     }
 }
 
-/// Has the next proposal wait for company while another one is unanswered.
+/// The batching delay: while a proposal is in flight, the next one waits for more commands.
 ///
-/// Whoever was answered asks again soon, one after the other. If the first of them left at once, the others would wait for two answers, with the
-/// disk idle at first and the state machine afterwards.
+/// Callers that were just answered send their next commands soon, one after another. If the first were
+/// proposed immediately, the others would wait for two commits, with first the disk and then the state
+/// machine idle.
 pub(crate) struct Company {
-    /// So many commands that wait are enough.
+    /// The queue length that ends the delay.
     enough: AtomicUsize,
     there: Notify,
 }
@@ -63,14 +65,15 @@ impl Company {
         Self { enough: AtomicUsize::new(usize::MAX), there: Notify::new() }
     }
 
-    /// To be called by whoever has put a command into the queue, where so many wait.
+    /// Must be called after queuing a command. `waiting` is the new queue length.
     pub(crate) fn joined(&self, waiting: usize) {
         if waiting >= self.enough.load(Ordering::Relaxed) {
             self.there.notify_one();
         }
     }
 
-    /// Comes back when `wanted` commands wait. Should one slip in unseen, the caller goes on when the proposal before is answered.
+    /// Waits until `wanted` commands are queued. A missed wakeup is harmless, because the proposer also
+    /// continues when the previous proposal completes.
     async fn wait(&self, queue: &mpsc::Receiver<Waiting>, wanted: usize) {
         self.enough.store(wanted, Ordering::Relaxed);
         while queue.len() < wanted && !queue.is_closed() {
@@ -79,7 +82,7 @@ impl Company {
     }
 }
 
-/// How many commands were under way at the last proposals: those that waited, and those without an answer.
+/// The number of active commands, queued or in flight, at each of the last four proposals.
 #[derive(Default)]
 struct UnderWay([usize; 4]);
 
@@ -89,7 +92,8 @@ impl UnderWay {
         self.0[0] = commands;
     }
 
-    /// Commands of a proposal that follows another one closely: with half of them in each, one is written while the other is applied.
+    /// Target batch size: half of the active commands, so that one half is written while the other is
+    /// applied.
     fn half(&self) -> usize {
         self.0.into_iter().max().unwrap_or_default() / 2
     }
@@ -103,10 +107,10 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Proposes until the queue is closed and empty.
+    /// Proposes commands until the queue is closed and empty.
     ///
-    /// While one proposal is applied and answered the next one is written and synced already. They reach the log in the order
-    /// in which they were gathered: each is polled here before the next is made.
+    /// The next proposal is written and synced while the previous one is applied and answered. Proposals
+    /// reach the log in order, because each is polled here before the next is created.
     pub(crate) async fn run(self, mut queue: mpsc::Receiver<Waiting>) {
         let counted = Counted::of(&self.group);
         let mut left_over: Option<Waiting> = None;
@@ -122,7 +126,7 @@ impl Proposer {
                 first = next(&mut left_over, &mut queue), if in_flight.len() < PROPOSALS_IN_FLIGHT => first,
             };
             let Some(first) = first else { break };
-            // Whoever was just answered gets the chance to ask again before the proposal leaves.
+            // Let callers that were just answered queue their next command before this batch is sent.
             tokio::task::yield_now().await;
             if !in_flight.is_empty() {
                 tokio::select! {
@@ -132,7 +136,7 @@ impl Proposer {
                 }
             }
             let gathered = gather(first, &mut queue, &mut left_over);
-            // Of large commands fewer: nobody waits for more than there is room for.
+            // Large commands fill a proposal sooner, so do not wait for more than will fit.
             fits = if left_over.is_some() { gathered.len() } else { PROPOSAL_COMMANDS_MAX };
             unanswered += gathered.len();
             under_way.note(unanswered + queue.len());
@@ -141,8 +145,9 @@ impl Proposer {
         while in_flight.next().await.is_some() {}
     }
 
-    /// Has commands applied, and answers those who wait for them. Comes back when the library has done with the proposal, which is later: the next
-    /// one is gathered then, of all who were answered meanwhile. Gives how many commands they were.
+    /// Proposes one batch, replies to its callers and returns the number of commands. It returns only when
+    /// openraft completes the write, which is after the replies are sent. The next batch therefore includes
+    /// the callers that were just answered.
     async fn propose(&self, gathered: Vec<Waiting>, counted: &Counted) -> usize {
         let (commands, callers): (Vec<_>, Vec<_>) =
             gathered.into_iter().map(|w| (w.command, w.reply)).unzip();
@@ -164,7 +169,7 @@ impl Proposer {
             ended = &mut written => ended,
         };
         match (given.try_recv(), ended) {
-            // Whatever the library says: it is applied.
+            // Replies exist, so the batch was applied regardless of openraft's result.
             (Ok(replies), _) => answer(callers, replies),
             (Err(_), Ok(response)) => answer(callers, response.data.0),
             (Err(_), Err(error)) => {
@@ -177,13 +182,13 @@ impl Proposer {
         count
     }
 
-    /// `None` where no answer came in time.
+    /// Submits the batch to openraft. Returns `Err(None)` on a timeout.
     async fn write(&self, batch: Batch) -> Result<ClientWriteResponse<Types>, Option<WriteError>> {
         let written = self.raft.client_write(batch);
         tokio::pin!(written);
         let lost = async {
             let mut now = self.raft.server_metrics();
-            // What a former leader has written may be answered by the next one, or never.
+            // A former leader's write may be completed under the next leader, or never.
             if now.wait_for(|now| !now.state.is_leader()).await.is_ok() {
                 tokio::time::sleep(PROPOSAL_LOST_GRACE).await;
             }
@@ -202,7 +207,8 @@ impl Proposer {
                 Ok(()) => ProposeError::Unknown(group),
                 Err(fatal) => ProposeError::Stopped { group, why: fatal.to_string() },
             },
-            // Written here and replaced: a member that has it may still lead one day.
+            // The entry was appended here and then overwritten. Another member that has it may still become
+            // leader and commit it.
             Some(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if tie.is_appended() => {
                 ProposeError::Unknown(group)
             }
@@ -215,7 +221,7 @@ impl Proposer {
     }
 }
 
-/// A caller that is gone needs no answer.
+/// Sends each caller its reply, ignoring callers that stopped waiting.
 fn answer(callers: Vec<Caller>, replies: Vec<Bytes>) {
     for (caller, reply) in callers.into_iter().zip(replies) {
         let _ = caller.send(Ok(reply));
@@ -229,7 +235,7 @@ async fn next(left_over: &mut Option<Waiting>, queue: &mut mpsc::Receiver<Waitin
     }
 }
 
-/// Takes what waits, up to the bounds of one proposal.
+/// Takes queued commands, up to the count and size limits of one proposal.
 fn gather(
     first: Waiting,
     queue: &mut mpsc::Receiver<Waiting>,
@@ -297,7 +303,7 @@ mod tests {
         assert_eq!(poll!(&mut wait), Poll::Pending);
         join();
         assert_eq!(poll!(&mut wait), Poll::Ready(()));
-        // As it is for whoever comes alone.
+        // A lone caller does not wait.
         assert_eq!(poll!(std::pin::pin!(company.wait(&queue, 0))), Poll::Ready(()));
     }
 

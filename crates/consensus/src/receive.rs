@@ -1,4 +1,4 @@
-//! The receiving end: every message is checked for whom it is before anything of it is believed.
+//! Handles incoming messages. The envelope's cluster, group and receiver are checked before the body is used.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::transport::{Acks, ArrivingParts, CallKind, Envelope, SnapshotAck, Sna
 use crate::types::Raft;
 use crate::wire::{self, JoinRequest, SnapshotHead};
 
-/// What takes the messages of one member in.
+/// Handles the messages sent to one member.
 pub(crate) struct Receiver {
     pub(crate) cluster: ClusterId,
     pub(crate) group: String,
     pub(crate) member: MemberId,
     pub(crate) address: String,
     pub(crate) state_version: u8,
-    /// The static list, this member's own address too.
+    /// The peer list, including this member's own address.
     pub(crate) peers: BTreeSet<String>,
     pub(crate) formed: Arc<Formed>,
     pub(crate) raft: Raft,
@@ -38,10 +38,10 @@ pub(crate) struct Receiver {
     pub(crate) places: Places,
 }
 
-/// How many messages are worked on at once. A message holds its place until the consensus has answered, whoever still waits
-/// for the answer: the library's own queue has no bound.
+/// Concurrency limits for incoming messages, needed because openraft's queue is unbounded. A message holds
+/// its permit until openraft has answered, even if the sender stops waiting.
 pub(crate) struct Places {
-    /// One snapshot arrives at a time.
+    /// Only one snapshot is received at a time.
     snapshots: Arc<Semaphore>,
     appends: Arc<Semaphore>,
     others: Arc<Semaphore>,
@@ -60,8 +60,8 @@ impl Places {
     }
 }
 
-/// Has the consensus work on a message, to the end: a caller that waits no longer takes neither its place nor the formation
-/// from a message that still lies in the queue.
+/// Runs `work` to completion in its own task. A cancelled caller therefore cannot release the permit or the
+/// formation guard while the message is still in openraft's queue.
 async fn to_the_end<T: Send + 'static>(
     held: (Held, OwnedSemaphorePermit),
     work: impl Future<Output = T> + Send + 'static,
@@ -92,7 +92,7 @@ impl Receiver {
     }
 
     pub(crate) async fn call(&self, kind: CallKind, envelope: Envelope) -> Result<Bytes, Refusal> {
-        // Who is there, may be asked by one that has the same id by mistake: it must learn of it.
+        // Answer `Describe` even if the sender has this member's id, so that it can detect the duplicate.
         if kind != CallKind::Describe || envelope.from != self.member {
             self.check(&envelope)?;
         }
@@ -143,27 +143,29 @@ impl Receiver {
         }
     }
 
-    /// Only the member that forms a group asks for promises, and only from those that it forms it with.
+    /// Handles a bootstrap promise request. Both the sender and this member must be in the proposed
+    /// formation.
     async fn promise(&self, envelope: &Envelope) -> Result<Bytes, Refusal> {
         let formation: Formation = wire::decode(&envelope.body)?;
         let has = |member: u64| formation.members.contains_key(&member);
         if !has(envelope.from.0) || !has(self.member.0) {
             return Err(Refusal::Malformed);
         }
-        // Members that were given different lists could form two groups, each with a majority of its own.
+        // Members with different peer lists could form two groups, each with its own quorum.
         let theirs: BTreeSet<String> = formation.members.values().cloned().collect();
         if theirs != self.peers {
             let text = |list: &BTreeSet<String>| list.iter().cloned().collect::<Vec<_>>().join(",");
             return Err(Refusal::OtherList { ours: text(&self.peers), theirs: text(&theirs) });
         }
-        // To the end, whoever still waits for it: what is half written must not meet the next promise.
+        // Spawn the write so that it cannot be cancelled halfway and race with the next promise.
         let formed = self.formed.clone();
         let entered = tokio::spawn(async move { formed.enter(formation).await }).await;
         entered.map_err(|error| Refusal::Stopped(error.to_string()))??;
         Ok(Bytes::new())
     }
 
-    /// Takes a snapshot in. The acknowledgements go on until it is installed or refused; dropped, they end the transfer.
+    /// Receives a snapshot. The returned stream yields acknowledgements until the snapshot is installed or
+    /// rejected. Dropping it aborts the transfer.
     pub(crate) async fn snapshot(self: Arc<Self>, mut parts: ArrivingParts) -> Result<Acks, Refusal> {
         let first = tokio::time::timeout(RAFT_SNAPSHOT_STALL, parts.next()).await;
         let Ok(Some(Ok(SnapshotPart::Begin(envelope)))) = first else { return Err(Refusal::Malformed) };
@@ -172,14 +174,14 @@ impl Receiver {
         let head: SnapshotHead = wire::decode(&envelope.body)?;
         let place = Places::take(&self.places.snapshots, Refusal::Busy)?;
         let (acks, queue) = mpsc::channel(RPC_STREAM_DEPTH);
-        // Not answered to at once, the sender would not know that its parts are welcome.
+        // Acknowledge immediately, so that the sender knows that the transfer was accepted.
         let _ = acks.try_send(Ok(SnapshotAck::Progress(0)));
         tokio::spawn(async move {
             let done = tokio::select! {
                 done = self.take(&envelope, head, (parts, place), &acks) => done,
                 () = acks.closed() => return,
             };
-            // A sender that is gone needs no answer.
+            // The sender may have disconnected.
             let _ = acks.send(done).await;
         });
         let acks =
@@ -203,7 +205,7 @@ impl Receiver {
         let made = hay_blocking::blocking(on.as_ref(), move || snapshots.incoming()).await;
         let dir = made.map_err(|e| failed(&e))?;
         let dir = dir.map_err(|e| failed(&e))?;
-        // The sender need not read every one of them.
+        // Progress acknowledgements may be dropped if the queue is full.
         let tell = |bytes| drop(acks.try_send(Ok(SnapshotAck::Progress(bytes))));
         let arrived = transfer::receive(dir, parts, tell).await.map_err(|error| {
             tracing::warn!(group = self.group, from = %envelope.from, %error, "a snapshot was broken off");

@@ -1,4 +1,4 @@
-//! Room on the disk: who waits for it, and when nobody must wait any longer.
+//! Waits for free space when the disk is full, until the group shuts down.
 
 use std::io;
 use std::path::Path;
@@ -8,7 +8,7 @@ use hay_common::disk::is_full;
 
 use crate::limits::LOG_ROOM_CHECK;
 
-/// What the parts of one group know of the room on its disk.
+/// Disk-full state shared by the components of one group.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     waiting: AtomicUsize,
@@ -16,22 +16,22 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// Whether the disk is full, and something waits for room.
+    /// Whether any operation is waiting for free space.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// The group ends: nothing waits for room any more.
+    /// Ends all waits for free space, because the group is shutting down.
     pub(crate) fn close(&self) {
         self.closing.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it does.
+    /// Whether the group is shutting down.
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// The disk counts as full until what this gives is dropped.
+    /// Marks the disk as full until the returned guard is dropped.
     pub(crate) fn wait<'a>(&'a self, dir: &'a Path) -> Waiting<'a> {
         if self.waiting.fetch_add(1, Ordering::Relaxed) == 0 {
             tracing::error!(dir = %dir.display(), "the disk is full: the group waits for room");
@@ -39,8 +39,8 @@ impl Room {
         Waiting { room: self, dir }
     }
 
-    /// Does `work` again and again while the disk is full and the group goes on. A try that failed must leave nothing that
-    /// counts: the next one begins from the beginning. Blocks.
+    /// Retries `work` while the disk is full, until the group shuts down. A failed attempt must have no
+    /// lasting effect, because each retry starts over. Blocks.
     pub(crate) fn retry<T>(&self, dir: &Path, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut done = work();
         let mut waiting = None;
@@ -56,7 +56,7 @@ impl Room {
     }
 }
 
-/// Something waits for room.
+/// Guard held by an operation that is waiting for free space.
 pub(crate) struct Waiting<'a> {
     room: &'a Room,
     dir: &'a Path,

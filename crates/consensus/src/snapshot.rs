@@ -1,16 +1,17 @@
-//! Snapshots on disk: each a directory with a description and the state machine's own copy.
+//! Snapshot storage. Each snapshot is a directory with metadata and the state machine's files.
 //!
 //! ```text
-//! snapshots/snap-INDEX-TERM-N/meta     what it holds (checksummed)
+//! snapshots/snap-INDEX-TERM-N/meta     log position and membership (checksummed)
 //!                            /state/   the state machine's files
-//!          /building/                  one that is being made; removed at the next start
-//!          /incoming-N/                one that is being received
-//!          /gone-INDEX-TERM-N/         one that is being removed; likewise
+//!          /building/                  being built; removed at the next start
+//!          /incoming-N/                being received; removed at the next start
+//!          /gone-INDEX-TERM-N/         being deleted; removed at the next start
 //! ```
-//! A directory named `snap-…` is whole at every moment: it gets that name last of all, and loses it first of all.
+//! A directory named `snap-…` is always complete: it gets that name as the last step of its creation and
+//! loses it as the first step of its deletion.
 //!
-//! These are real files: storage engines below a state machine write and read them on their own, so [`std::fs`] is
-//! used rather than the [`Disk`] trait, except for the checksummed description.
+//! Storage engines read and write these files directly, so this module uses [`std::fs`] instead of the
+//! [`Disk`] trait, except for the checksummed metadata.
 
 use std::fs;
 use std::io;
@@ -33,7 +34,7 @@ struct Description {
     meta: SnapshotMeta,
 }
 
-/// A published snapshot. Its directory goes when a newer one has taken its place and nobody reads it any more.
+/// A published snapshot. Its directory is deleted once it is superseded and has no readers.
 #[derive(Debug)]
 pub(crate) struct Published {
     pub(crate) meta: SnapshotMeta,
@@ -42,18 +43,18 @@ pub(crate) struct Published {
 }
 
 impl Published {
-    /// Where the state machine's copy is.
+    /// The directory with the state machine's files.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.path.join("state")
     }
 }
 
-/// A snapshot for others than the group. It stays on the disk as long as this is held.
+/// A snapshot handle for use outside the group. The snapshot stays on disk while the handle exists.
 #[derive(Debug, Clone)]
 pub struct HeldSnapshot(pub(crate) Arc<Published>);
 
 impl HeldSnapshot {
-    /// What the state machine has left: see [`StateMachine::snapshot`](crate::StateMachine::snapshot).
+    /// The directory written by [`StateMachine::snapshot`](crate::StateMachine::snapshot).
     pub fn dir(&self) -> PathBuf {
         self.0.state_dir()
     }
@@ -69,12 +70,12 @@ impl Drop for Published {
     }
 }
 
-/// A snapshot's state as openraft hands it around.
+/// The snapshot data type passed to openraft.
 #[derive(Debug, Clone)]
 pub(crate) enum SnapshotDir {
-    /// One of this member's own.
+    /// A published local snapshot.
     Published(Arc<Published>),
-    /// Being received: the state machine's files go here.
+    /// A directory that receives the state machine's files from another member.
     Incoming(Arc<IncomingDir>),
 }
 
@@ -87,7 +88,7 @@ impl SnapshotDir {
     }
 }
 
-/// A directory to receive a snapshot into. Goes with its last holder, unless it has become a snapshot.
+/// A directory for an incoming snapshot. Deleted on drop, unless it has been published.
 #[derive(Debug)]
 pub(crate) struct IncomingDir {
     path: PathBuf,
@@ -116,7 +117,7 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest snapshot and removes what crashes left.
+    /// Finds the newest snapshot and removes anything left over from crashes.
     pub(crate) fn open(dir: PathBuf, disk: SharedDisk) -> Result<Self, StartError> {
         let io = |source| StartError::Io { what: "can't open the snapshots in", path: dir.clone(), source };
         disk.create_dir_all(&dir).map_err(io)?;
@@ -145,7 +146,8 @@ impl Snapshots {
             newest = Some(keep);
         }
         for path in without_description {
-            // The rest of one that was being removed, if a whole one is newer: an earlier program removed in place.
+            // Older releases deleted snapshots in place. If a newer complete snapshot exists, this is the
+            // remainder of such a deletion.
             if newest.as_ref().is_none_or(|newest| position(&newest.path) <= position(&path)) {
                 let what = "a snapshot has no description".to_owned();
                 return Err(StartError::Corrupt { path: path.join("meta"), what });
@@ -155,24 +157,22 @@ impl Snapshots {
         Ok(Self { dir, disk, current: Mutex::new(newest.map(Arc::new)), incoming: AtomicU64::new(0) })
     }
 
-    /// Where they are.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What they are on.
     pub(crate) fn disk(&self) -> &SharedDisk {
         &self.disk
     }
 
-    /// The newest one.
+    /// The newest snapshot.
     pub(crate) fn current(&self) -> Option<Arc<Published>> {
         self.current.lock().clone()
     }
 
-    /// An empty directory to receive a snapshot into.
+    /// Creates an empty directory for an incoming snapshot.
     pub(crate) fn incoming(&self) -> io::Result<IncomingDir> {
-        // Never the one of a transfer before this: that may still be written to.
+        // Always use a new name, because an earlier transfer may still be writing to its directory.
         let number = self.incoming.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("incoming-{number}"));
         remove(&path)?;
@@ -180,7 +180,8 @@ impl Snapshots {
         Ok(IncomingDir { path })
     }
 
-    /// Publishes a snapshot that `fill` writes into an empty directory, durably, in place of the one before.
+    /// Durably publishes a snapshot that supersedes the current one. `fill` writes the state into an empty
+    /// directory.
     pub(crate) fn publish<E>(
         &self,
         meta: &SnapshotMeta,
@@ -190,7 +191,8 @@ impl Snapshots {
         let state = building.join("state");
         remove(&building)?;
         self.disk.create_dir_all(&state)?;
-        // First: where the disk has no room for it, a received state still lies where it was.
+        // Write the metadata first, so that a received state has not been moved yet if this fails on a full
+        // disk.
         KIND.publish(self.disk.as_ref(), &building.join("meta"), &Description { meta: meta.clone() })?;
         fill(&state).map_err(PublishError::Fill)?;
         self.disk.sync_dir(&building)?;
@@ -205,7 +207,7 @@ impl Snapshots {
         Ok(published)
     }
 
-    /// Removes what is left of one that was not finished: on a full disk others need the room.
+    /// Removes an unfinished snapshot, to free space on a full disk.
     pub(crate) fn discard(&self) {
         let building = self.dir.join("building");
         if let Err(error) = remove(&building) {
@@ -213,8 +215,9 @@ impl Snapshots {
         }
     }
 
-    /// Publishes a received snapshot. What came from another member is this one's own and durable already: its
-    /// directory is taken as it is. One of a sender in this process is copied: it may still be read.
+    /// Publishes a received snapshot. An incoming directory is already durable and owned by this member, so
+    /// it is renamed. A snapshot from a sender in the same process is copied, because it may still have
+    /// readers.
     pub(crate) fn adopt(
         &self,
         meta: &SnapshotMeta,
@@ -226,7 +229,8 @@ impl Snapshots {
         })
     }
 
-    /// Two snapshots of one position may differ in bytes, and the older may still be read.
+    /// Picks an unused directory name. Two snapshots at the same position may have different bytes, and the
+    /// older one may still have readers.
     fn free_name(&self, meta: &SnapshotMeta) -> io::Result<PathBuf> {
         let (index, term) = meta.last_log_id.map_or((0, 0), |id| (id.index, id.leader_id.term));
         let mut number = 0u64;
@@ -250,7 +254,7 @@ pub(crate) enum PublishError<E> {
 }
 
 impl<E> PublishError<E> {
-    /// Whether the disk was full; `fill` tells it of what failed in the state.
+    /// Whether the disk was full. `fill` makes that decision for a `Fill` error.
     pub(crate) fn is_full(&self, fill: impl FnOnce(&E) -> bool) -> bool {
         match self {
             Self::Io(error) => is_full(error),
@@ -259,7 +263,7 @@ impl<E> PublishError<E> {
     }
 }
 
-/// Removes a snapshot: its name first, durably, so that a crash on the way leaves no half of one under it.
+/// Deletes a snapshot. It is durably renamed first, so that a crash cannot leave a partial `snap-` directory.
 fn retire(path: &Path) -> io::Result<()> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     let gone = dir.join(format!("gone-{}", name.to_string_lossy().trim_start_matches("snap-")));
@@ -269,7 +273,7 @@ fn retire(path: &Path) -> io::Result<()> {
     remove(&gone)
 }
 
-/// Index, term and number in the name of a snapshot's directory; `None` where they are not to be told.
+/// Parses the index, term and number from a snapshot's directory name.
 fn position(path: &Path) -> Option<(u64, u64, u64)> {
     let mut parts = path.file_name()?.to_str()?.strip_prefix("snap-")?.split('-').map(str::parse);
     Some((parts.next()?.ok()?, parts.next()?.ok()?, parts.next()?.ok()?))
@@ -283,7 +287,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Copies a directory, durably.
+/// Copies a directory recursively and syncs the copy.
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -336,7 +340,7 @@ mod tests {
             publish(&snapshots, 7);
             let old = snapshots.current().unwrap();
             publish(&snapshots, 9);
-            // What is left when its first file is gone.
+            // Simulate a crash after the first file was deleted.
             fs::rename(&old.path, dir.path().join(whole)).unwrap();
             fs::remove_file(dir.path().join(whole).join("meta")).unwrap();
             std::mem::forget(old);
@@ -369,7 +373,7 @@ mod tests {
         assert_eq!(fs::read(reading.state_dir().join("file")).unwrap(), b"7");
         drop(reading);
         assert_eq!(names(dir.path()), ["snap-00000000000000000009-1-0"]);
-        // Where the removal itself can't happen, the name is gone all the same.
+        // A file that occupies the `gone-` name does not prevent the deletion.
         let path = dir.path().join("snap-00000000000000000009-1-0");
         fs::write(dir.path().join("gone-00000000000000000009-1-0"), b"in the way").unwrap();
         retire(&path).unwrap();

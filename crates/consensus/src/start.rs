@@ -1,4 +1,4 @@
-//! Starting a member of a group.
+//! Startup of a group member.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,20 +39,20 @@ use crate::snapshot::Snapshots;
 use crate::transport::{Acks, CallKind, Envelope, Parts, SharedTransport, Transport, TransportError};
 use crate::types::{Raft, StorageError};
 
-/// What a member of a group needs from outside.
+/// External dependencies of a group member.
 #[derive(Clone)]
 pub struct GroupDeps {
-    /// Where its directory is.
+    /// The disk that holds the member's directory.
     pub disk: SharedDisk,
-    /// Draws ids, and pauses.
+    /// Source of random ids and backoff jitter.
     pub random: SharedRandom,
-    /// Tells when members were last heard.
+    /// Measures when each member last answered.
     pub clock: SharedClock,
-    /// Reaches the other members.
+    /// Sends messages to the other members.
     pub transport: SharedTransport,
 }
 
-/// A member's parts, before it is put together.
+/// A member's components, before they are assembled into a `Group`.
 struct Foundations {
     member: MemberId,
     raft: Raft,
@@ -68,7 +68,7 @@ struct Foundations {
     begins: bool,
 }
 
-/// Opens the directory and starts the consensus; nothing is formed yet.
+/// Opens the directory and starts Raft. Does not bootstrap a group.
 async fn bring_up(
     config: &GroupConfig,
     machine: Box<dyn StateMachine>,
@@ -123,8 +123,9 @@ async fn bring_up(
     }
 }
 
-/// Makes a snapshot where the log begins behind the newest one, which the library does only where there is none. A snapshot may be lost; and with
-/// `async` a power loss may have taken the log's end, but not the state's. What lies between the two could be given to nobody who joins.
+/// Builds a snapshot if the log starts after the newest one, because a joining member could not otherwise get
+/// the entries in between. openraft does this only if there is no snapshot at all. The gap arises if a
+/// snapshot is lost, or if a power loss under `async` leaves the log shorter than the state.
 async fn cover_purged(log: &LogHandle, snapshots: &Snapshots, applier: &Applier) -> Result<(), StorageError> {
     let purged = log.shared.index.lock().purged;
     if purged > snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id) {
@@ -133,7 +134,7 @@ async fn cover_purged(log: &LogHandle, snapshots: &Snapshots, applier: &Applier)
     Ok(())
 }
 
-/// The system's, for the group in `dir`.
+/// The system's random source. `dir` is only used in the error.
 pub(crate) fn system_random(dir: &Path) -> Result<SharedRandom, StartError> {
     SystemRandom::shared().map_err(|source| StartError::Io {
         what: "no randomness for",
@@ -143,18 +144,19 @@ pub(crate) fn system_random(dir: &Path) -> Result<SharedRandom, StartError> {
 }
 
 impl Group {
-    /// Opens the group in `config.dir`, or makes it with this member alone, and waits until this member leads and has
-    /// caught up. Takes milliseconds and the time to replay what no snapshot holds. Others can't join it: see
-    /// [`Group::open`].
+    /// Opens or creates a single-member group in `config.dir`, and waits until this member is the leader and
+    /// has caught up. This takes milliseconds, plus the time to replay the entries after the last snapshot.
+    /// Other members cannot join; use [`Group::open`] for that.
     ///
     /// # Errors
-    /// Another's or a damaged directory, one in use, a failing disk or state machine.
+    /// Fails if the directory belongs to another member, is corrupt or is in use, or if the disk or the state
+    /// machine fails.
     pub fn start(
         config: GroupConfig,
         machine: Box<dyn StateMachine>,
         disk: SharedDisk,
     ) -> BoxFuture<'static, Result<Group, StartError>> {
-        // Boxed: what runs from here is compiled with this crate, and not anew with every program that starts one.
+        // Box the future, so that it is compiled once in this crate instead of in every crate that calls it.
         Box::pin(Self::lead(config, machine, disk))
     }
 
@@ -176,14 +178,19 @@ impl Group {
         group.or_end(begun).await
     }
 
-    /// Opens a member that others can reach. With an empty list of peers a new one forms its group alone, and waits until
-    /// it leads. With a list it comes back at once, and finds its group by itself: hand it the messages of the others
-    /// (see [`crate::RaftEndpoint`]), and wait for [`Group::leading`] or look at [`Group::status`]. A member that has
-    /// belonged to a group before goes on in it, whatever the list says. One that was restored begins a group of its own, unless one
-    /// of the list belongs to another, or did at an earlier start.
+    /// Opens a member that other members can reach.
+    ///
+    /// With an empty peer list, a new member bootstraps a group alone and waits until it is the leader. With
+    /// peers, the call returns immediately and the member finds its group in the background. Route incoming
+    /// messages to it (see [`crate::RaftEndpoint`]), then wait for [`Group::leading`] or poll
+    /// [`Group::status`].
+    ///
+    /// A member that already belongs to a group stays in it, regardless of the peer list. A restored member
+    /// starts its own group, unless a peer belongs to another group or did at an earlier start.
     ///
     /// # Errors
-    /// Another's or a damaged directory, one in use, a failing disk or state machine, a list that can't be right.
+    /// Fails if the directory belongs to another member, is corrupt or is in use, if the disk or the state
+    /// machine fails, or if the peer list is invalid.
     pub fn open(
         config: GroupConfig,
         machine: Box<dyn StateMachine>,
@@ -216,7 +223,7 @@ impl Group {
         };
         let (formed, empty, begins) = (parts.formed.clone(), parts.empty, parts.begins);
         let alone = forming.peers.is_empty();
-        // One that forms its group alone, or was restored.
+        // A new or restored member without peers records its formation immediately.
         let settle = alone && (empty || formed.id().is_none());
         let forming = (!alone).then_some(forming);
         let group = assemble(&config, parts, news, forming);
@@ -245,7 +252,7 @@ impl Group {
         made.map_err(|error| raft_failed(&self.inner.name, &error))
     }
 
-    /// Asks the consensus itself: what it publishes may not be there yet.
+    /// Queries Raft's state directly, because the metrics may not be published yet.
     async fn is_only_voter(&self) -> Result<bool, StartError> {
         let me = self.inner.member.0;
         let asked = self.inner.raft.with_raft_state(move |state| {
@@ -263,7 +270,8 @@ impl Group {
         Err(StartError::Config(format!("group {}: {text}", self.inner.name)))
     }
 
-    /// The only voter need not wait for an election timeout.
+    /// Starts an election immediately, since a sole voter need not wait for the timeout, and waits until it
+    /// has caught up.
     async fn lead_alone(&self) -> Result<(), StartError> {
         let inner = &self.inner;
         if !inner.raft.server_metrics().borrow().state.is_leader() {
@@ -274,7 +282,8 @@ impl Group {
             let why = self.stopped().unwrap_or_else(|| "it ended".to_owned());
             return Err(raft_failed(&inner.name, &why));
         }
-        // Found out where entries are written: none that names others comes in between.
+        // Run this on the Raft task that appends entries, so that it cannot race with an entry that adds
+        // members.
         let (me, log) = (inner.member.0, inner.log.clone());
         let told = inner.raft.with_raft_state(move |state| {
             let is_alone = state.membership_state.effective().nodes().all(|(id, _)| *id == me);
@@ -351,8 +360,8 @@ fn assemble(
         raft: raft.clone(),
         members: members.clone(),
         address: config.address.clone(),
-        // Long enough for a few heartbeats; over before another member can have been elected, whoever that is: the
-        // shortest range of all decides, not this member's own.
+        // Long enough for a few heartbeats, but ends before any other member can be elected. The bound is
+        // therefore set by the shortest election range, not by this member's own.
         silence_max: config.heartbeat * 4,
         ready: ready_tx,
     };
@@ -415,14 +424,14 @@ fn raft_config(config: &GroupConfig) -> Result<openraft::Config, StartError> {
         election_timeout_min: ms(config.election_min),
         election_timeout_max: ms(config.election_max),
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_every_entries),
-        // None goes by the library's own rule: `Due` says what does.
+        // Disable openraft's own purging. `Due` decides what to purge.
         max_in_snapshot_log_to_keep: u64::MAX,
         ..openraft::Config::default()
     };
     raft.validate().map_err(|e| StartError::Config(format!("group {}: {e}", config.name)))
 }
 
-/// The transport of a group that has one member.
+/// Transport for a single-member group. Every call fails.
 struct Alone;
 
 impl Transport for Alone {

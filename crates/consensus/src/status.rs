@@ -1,4 +1,4 @@
-//! How a group fares.
+//! Status reporting for a group.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,62 +10,60 @@ use crate::group::Group;
 use crate::machine::Position;
 use crate::types::LogId;
 
-/// How a group fares, as this member knows it.
+/// The status of a group, as seen by this member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// This member.
+    /// This member's id.
     pub member: MemberId,
-    /// Whether this member leads and has applied all that was committed before it did: it may serve.
+    /// Whether this member is the leader and has applied all entries from earlier terms, so that it may serve
+    /// requests.
     pub leading: bool,
-    /// Who leads, where known.
+    /// The current leader, if known.
     pub leader: Option<MemberId>,
-    /// Where the leader is reached; empty where not known.
+    /// The leader's address, or empty if unknown.
     pub leader_address: String,
-    /// Which forming of the group it belongs to.
+    /// The id of the bootstrap that created this member's group.
     pub formation: Option<FormationId>,
-    /// What it waits for before it belongs to a group, for people; `None` once it does.
+    /// Human-readable reason why this member is still waiting to join a group. `None` once it has joined.
     pub forming: Option<String>,
-    /// Whether the disk is full: nothing is taken until there is room.
+    /// Whether the disk is full. Commands are rejected until there is free space.
     pub full: bool,
-    /// The current term.
     pub term: u64,
-    /// The last entry that the state machine has.
+    /// The last applied entry.
     pub applied: Option<Position>,
-    /// The last entry in the log.
+    /// The index of the last entry in the log.
     pub last_log_index: Option<u64>,
-    /// The last entry that a snapshot holds.
+    /// The last entry covered by a snapshot.
     pub snapshot: Option<Position>,
-    /// Who belongs to the group.
     pub members: Vec<GroupMember>,
-    /// Why it stopped, where it did.
+    /// The error that stopped the group, if any.
     pub stopped: Option<String>,
-    /// Work since the start.
+    /// Totals since startup.
     pub counters: GroupCounters,
 }
 
 /// One member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Which.
     pub id: MemberId,
-    /// Where others reach it.
+    /// The address at which other members reach it.
     pub address: String,
-    /// Whether it votes.
+    /// Whether it is a voter rather than a learner.
     pub voter: bool,
-    /// Entries that it lacks, as the leader knows it; 0 for the leader itself.
+    /// How many entries it is missing, as far as the leader knows. 0 for the leader itself.
     pub lag: Option<u64>,
-    /// When it last answered this member, if it did since this one's start.
+    /// Time since it last answered this member. `None` if it has not answered since this member started.
     pub heard_ago: Option<Duration>,
-    /// Why it last did not answer, if it has not since.
+    /// The error of the last call to it, if that call failed.
     pub problem: Option<String>,
 }
 
-/// Work of a group since its start.
+/// A group's totals since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GroupCounters {
-    /// Log entries that carried commands.
+    /// Log entries proposed with commands.
     pub proposals: u64,
-    /// Commands that were carried.
+    /// Commands in those entries.
     pub commands: u64,
     /// Syncs of the log.
     pub syncs: u64,
@@ -74,12 +72,12 @@ pub struct GroupCounters {
 }
 
 impl GroupCounters {
-    /// Commands for each sync.
+    /// Average number of commands per sync.
     pub fn commands_per_sync(&self) -> f64 {
         per(self.commands, self.syncs)
     }
 
-    /// Bytes for each sync.
+    /// Average number of log bytes per sync.
     pub fn bytes_per_sync(&self) -> f64 {
         per(self.log_bytes, self.syncs)
     }
@@ -90,7 +88,8 @@ fn per(what: u64, syncs: u64) -> f64 {
 }
 
 impl GroupStatus {
-    /// What keeps this member from its work, the worst first, for people; not leading is nothing of that kind.
+    /// Describes the most severe problem that keeps this member from working. Not being the leader does not
+    /// count.
     pub fn problem(&self) -> Option<String> {
         let stopped =
             self.stopped.as_ref().map(|why| format!("it has stopped, until it is started again: {why}"));
@@ -99,12 +98,14 @@ impl GroupStatus {
         stopped.or_else(full).or_else(forming)
     }
 
-    /// Whether this member knows of another one that leads. A leader that no majority answers still names itself.
+    /// Whether another member is known to be the leader. A leader that has lost its quorum still reports
+    /// itself as the leader.
     pub fn is_led_by_another(&self) -> bool {
         self.leader.is_some_and(|leader| leader != self.member) && !self.leader_address.is_empty()
     }
 
-    /// Of the members with a vote, how many have answered this one within that time, itself among them, and how many there are.
+    /// Returns the number of voters that answered within `within`, counting this member, and the total number
+    /// of voters.
     pub fn voters_heard(&self, within: Duration) -> (usize, usize) {
         let voters = || self.members.iter().filter(|member| member.voter);
         let heard = |member: &&GroupMember| {
@@ -115,7 +116,7 @@ impl GroupStatus {
 }
 
 impl Group {
-    /// How the group fares.
+    /// The group's current status.
     pub fn status(&self) -> GroupStatus {
         let inner = &self.inner;
         let position = |id: LogId| Position { index: id.index, term: id.leader_id.term };
@@ -147,7 +148,7 @@ impl Group {
         }
     }
 
-    /// Who belongs to the group, as this member knows it.
+    /// The group's members, as seen by this member.
     fn members(&self) -> Vec<GroupMember> {
         let lags = self.inner.members.lags();
         let now_at = self.inner.members.clock.monotonic();

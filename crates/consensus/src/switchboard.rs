@@ -1,5 +1,5 @@
-//! A network within the process, for tests and simulations: ways can be cut, in one direction too, and messages delayed,
-//! lost, repeated or let pass each other, from a seed.
+//! An in-process network for tests and simulations. Links can be cut in either direction, and messages can be
+//! delayed, dropped, duplicated or reordered, driven by a seed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use parking_lot::Mutex;
 use crate::group::Group;
 use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
 
-/// What may happen to messages that are on no cut way.
+/// Faults injected on links that are not cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Weather {
-    /// Each message and each answer takes up to so long: later ones may pass it.
+    /// Maximum random delay of each request and response. Delays can reorder messages.
     pub delay_max: Duration,
-    /// Of a thousand messages or answers, so many are lost.
+    /// Requests and responses dropped, per thousand.
     pub lost_per_mille: u32,
-    /// Of a thousand messages, so many arrive twice.
+    /// Requests delivered twice, per thousand.
     pub twice_per_mille: u32,
-    /// A snapshot is cut after so many of its parts.
+    /// Snapshot streams are truncated after this many parts.
     pub snapshot_parts_max: Option<usize>,
 }
 
-/// The network. Members are reached by their addresses.
+/// The simulated network. Routes messages to members by address.
 #[derive(Clone)]
 pub struct Switchboard {
     inner: Arc<Mutex<Inner>>,
@@ -43,27 +43,27 @@ struct Inner {
 }
 
 impl Switchboard {
-    /// A network in fine weather without any member.
+    /// Creates a network with no members and no faults.
     pub fn new(random: SharedRandom) -> Self {
         Self { inner: Arc::default(), random }
     }
 
-    /// Has the member at `address` reached.
+    /// Connects `group` at `address`.
     pub fn plug(&self, address: &str, group: Group) {
         self.inner.lock().groups.insert(address.to_owned(), group);
     }
 
-    /// Nobody is at `address` any more.
+    /// Disconnects the member at `address`.
     pub fn unplug(&self, address: &str) {
         self.inner.lock().groups.remove(address);
     }
 
-    /// Nothing passes from `from` to `to` until it is mended: neither messages nor answers.
+    /// Drops all requests and responses from `from` to `to` until `mend` is called.
     pub fn cut(&self, from: &str, to: &str) {
         self.inner.lock().cut.insert((from.to_owned(), to.to_owned()));
     }
 
-    /// Cuts every way between the two sides.
+    /// Partitions the two sets of addresses in both directions.
     pub fn part(&self, one: &[&str], other: &[&str]) {
         for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
             self.cut(a, b);
@@ -71,22 +71,22 @@ impl Switchboard {
         }
     }
 
-    /// Mends all ways.
+    /// Restores all links.
     pub fn mend(&self) {
         self.inner.lock().cut.clear();
     }
 
-    /// Changes what may happen to messages.
+    /// Sets the faults to inject.
     pub fn weather(&self, weather: Weather) {
         self.inner.lock().weather = weather;
     }
 
-    /// Snapshots whose sending began.
+    /// Number of snapshot transfers started.
     pub fn snapshots_sent(&self) -> u64 {
         self.inner.lock().snapshots_sent
     }
 
-    /// The way out of the member at `address`.
+    /// The transport for the member at `address`.
     pub fn from(&self, address: &str) -> Arc<dyn Transport> {
         Arc::new(Line { board: self.clone(), address: address.to_owned() })
     }
@@ -96,7 +96,7 @@ impl Switchboard {
         group.ok_or_else(|| TransportError::Unreachable(format!("nobody is at {address}")))
     }
 
-    /// One message or answer on its way; does not come back where it is lost.
+    /// Simulates the transit of one request or response. Never returns if the message is lost.
     async fn travel(&self, from: &str, to: &str) {
         let weather = self.inner.lock().weather;
         if weather.delay_max > Duration::ZERO {
@@ -131,7 +131,7 @@ impl Transport for Line {
         let arrive = async move {
             board.travel(&from, &to).await;
             let group = board.at(&to)?;
-            // What has arrived is worked on even if nobody waits for the answer any more.
+            // A delivered message is processed even if the sender stops waiting.
             if board.happens(board.inner.lock().weather.twice_per_mille) {
                 let (group, envelope, board) = (group.clone(), envelope.clone(), board.clone());
                 let (from, to) = (from.clone(), to.clone());
@@ -159,7 +159,7 @@ impl Transport for Line {
             };
             board.travel(&from, &to).await;
             let group = board.at(&to)?;
-            // A stream that is cut looks as if it had ended.
+            // To the receiver, an interrupted stream looks like one that ended.
             let parts = parts.take(most).filter_map(|part| async move { part.ok().map(Ok) });
             let acks = group.receive_snapshot(parts.boxed()).await;
             acks.map_err(|refusal| TransportError::from(hay_common::error::Failure::from(refusal)))

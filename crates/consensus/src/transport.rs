@@ -1,5 +1,5 @@
-//! How messages travel between members: the seam between the consensus and what carries it. Between processes that is
-//! gRPC ([`crate::grpc`]); tests and simulations put a [`crate::switchboard`] there.
+//! The transport interface for messages between members. Processes use gRPC ([`crate::grpc`]); tests and
+//! simulations use a [`crate::switchboard`].
 
 use std::io;
 use std::sync::Arc;
@@ -13,94 +13,92 @@ use hay_common::ids::{ClusterId, MemberId};
 
 use crate::formation::FormationId;
 
-/// What a message asks for.
+/// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CallKind {
-    /// Log entries and heartbeats of a leader.
+    /// Log entries or a heartbeat from the leader.
     Append,
-    /// A candidate asks for a vote.
+    /// A candidate's vote request.
     Vote,
-    /// Who is there.
+    /// Asks for the receiver's id and bootstrap state.
     Describe,
-    /// A promise to belong to the group that is about to be formed.
+    /// Asks the receiver to promise to join the group that is being bootstrapped.
     Promise,
-    /// A new member asks to be taken in.
+    /// A new member's request to join the group.
     Join,
 }
 
-/// Who speaks to whom, and what. Anybody else refuses it.
+/// A message body with its sender and intended receiver. Any other receiver rejects it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
-    /// Of which cluster.
     pub cluster: ClusterId,
-    /// Of which of its groups.
+    /// The name of the group.
     pub group: String,
-    /// Of which formation of that group; `None` from a member that belongs to none yet.
+    /// The sender's formation id, or `None` if it does not have one yet.
     pub formation: Option<FormationId>,
-    /// Who speaks.
     pub from: MemberId,
-    /// Who is meant; `None`: whoever is there.
+    /// The intended receiver. `None` matches any member at the address.
     pub to: Option<MemberId>,
-    /// Opaque to what carries it.
+    /// Opaque to the transport.
     pub body: Bytes,
 }
 
-/// A part of a snapshot on its way.
+/// One message of a snapshot stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotPart {
-    /// The first: whose it is, and what it holds.
+    /// The first part. Identifies the sender and carries the snapshot's metadata.
     Begin(Envelope),
-    /// A piece of a file. Pieces of one file follow each other.
+    /// A piece of a file. The pieces of one file are consecutive.
     File(FilePart),
-    /// The last. A stream that ends without was cut.
+    /// The last part. A stream that ends without it was interrupted.
     End(SnapshotEnd),
 }
 
 /// A piece of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilePart {
-    /// Relative, `/` between parts of the path.
+    /// The file's relative path, with `/` as the separator.
     pub name: String,
-    /// Where in the file, in bytes.
+    /// Byte offset of `data` in the file.
     pub offset: u64,
     /// At most 1 MiB.
     pub data: Bytes,
     /// CRC32C of `data`.
     pub crc: u32,
-    /// The file's last piece.
+    /// Whether this is the file's last piece.
     pub last: bool,
 }
 
-/// What must have arrived.
+/// Totals that the receiver checks against the data it received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotEnd {
     /// Number of files.
     pub files: u64,
-    /// Bytes of all files.
+    /// Total size of all files.
     pub bytes: u64,
     /// CRC32C over each file's name, length and CRC32C.
     pub crc: u32,
 }
 
-/// What a receiver says while a snapshot arrives.
+/// An acknowledgement from the receiver of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotAck {
-    /// So many bytes are written; it goes on.
+    /// The transfer is still in progress. Holds the number of bytes written.
     Progress(u64),
-    /// Installed, or known to be out of date: the answer.
+    /// The snapshot was installed or found to be obsolete. Holds the encoded response.
     Done(Bytes),
 }
 
-/// Why a message got no answer.
+/// Why a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// No connection, or one that broke. Whether the message arrived is not known.
+    /// The connection failed or broke. The request may or may not have arrived.
     #[error("{0}")]
     Unreachable(String),
-    /// Nothing came in time. Whether the message arrived is not known.
+    /// No response arrived in time. The request may or may not have arrived.
     #[error("no answer in time")]
     TimedOut,
-    /// It arrived and was not taken.
+    /// The request arrived and was rejected.
     #[error("{0}")]
     Refused(Failure),
 }
@@ -115,16 +113,16 @@ impl From<Failure> for TransportError {
     }
 }
 
-/// The parts of a snapshot, as its sender reads them. An error cuts the transfer.
+/// The outgoing parts of a snapshot. An error aborts the transfer.
 pub type Parts = BoxStream<'static, io::Result<SnapshotPart>>;
-/// The parts of a snapshot, as they arrive.
+/// The incoming parts of a snapshot.
 pub type ArrivingParts = BoxStream<'static, Result<SnapshotPart, TransportError>>;
-/// What a receiver says.
+/// The stream of acknowledgements from a snapshot's receiver.
 pub type Acks = BoxStream<'static, Result<SnapshotAck, TransportError>>;
 
-/// Carries messages to members at addresses. Cheap to call; keeps its connections itself.
+/// Sends messages to members by address. Implementations manage their own connections, so calls are cheap.
 pub trait Transport: Send + Sync + 'static {
-    /// Carries one message, and its answer back.
+    /// Sends one request and returns the response.
     fn call(
         &self,
         address: &str,
@@ -133,9 +131,8 @@ pub trait Transport: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 
-    /// Carries a snapshot.
+    /// Streams a snapshot and returns the receiver's acknowledgements.
     fn snapshot(&self, address: &str, parts: Parts) -> BoxFuture<'static, Result<Acks, TransportError>>;
 }
 
-/// A transport that many hold.
 pub type SharedTransport = Arc<dyn Transport>;

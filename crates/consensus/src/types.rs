@@ -1,4 +1,4 @@
-//! What openraft is told of the types that a group uses.
+//! The openraft type configuration and the payload types of a group.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use crate::snapshot::SnapshotDir;
 
 openraft::declare_raft_types!(
-    /// One entry carries a batch of commands and is answered by a batch of replies.
+    /// Each entry carries a batch of commands and produces a batch of replies.
     pub(crate) Types:
         D = Batch,
         R = Replies,
@@ -37,12 +37,13 @@ impl Batch {
     }
 }
 
-/// What ties an entry to its proposer, where that is in this process.
+/// Links an entry to its proposer, if that is in this process. It has two uses:
 ///
-/// - Whether it reached a log. The library gives one answer where nothing was done and where an entry was written and then
-///   replaced; only the former may be called undone, for another member may still hold it.
-/// - The replies, as soon as there are any. The library passes them on too, but not while it waits for a sync, and the next
-///   one has mostly begun by then (docs/design/metadata.md).
+/// - It records whether the entry was appended to the log. openraft returns the same error for an entry that
+///   was never written and for one that was overwritten. Only the first is a definite failure, because
+///   another member may still hold the second.
+/// - It delivers the replies as soon as they exist. openraft also delivers them, but not while it waits for a
+///   sync, and the next sync has usually started by then (docs/design/metadata.md).
 #[derive(Clone, Default)]
 pub(crate) struct Tie(Option<Arc<Ends>>);
 
@@ -52,7 +53,7 @@ struct Ends {
 }
 
 impl Tie {
-    /// A new one, and where the replies come.
+    /// Creates a link and the receiver for its replies.
     pub(crate) fn new() -> (Self, oneshot::Receiver<Vec<Bytes>>) {
         let (replies, given) = oneshot::channel();
         let ends = Ends { appended: AtomicBool::new(false), replies: Mutex::new(Some(replies)) };
@@ -69,7 +70,8 @@ impl Tie {
         self.0.as_ref().is_some_and(|ends| ends.appended.load(Ordering::Acquire))
     }
 
-    /// Gives the replies to an entry that was applied. What nobody takes here is left for the library.
+    /// Sends an applied entry's replies to its proposer. If no proposer is waiting, returns them for openraft
+    /// instead.
     pub(crate) fn reply(&self, replies: Vec<Bytes>) -> Replies {
         let proposer = self.0.as_ref().and_then(|ends| ends.replies.lock().take());
         Replies(match proposer {
@@ -79,7 +81,7 @@ impl Tie {
     }
 }
 
-/// No part of what the batch is.
+/// Always equal, because the link is not part of a batch's value.
 impl PartialEq for Tie {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -88,11 +90,13 @@ impl PartialEq for Tie {
 
 impl Eq for Tie {}
 
-/// One reply for each command of the entry; none for entries that carry no commands, or whose proposer has them already.
+/// One reply per command of the entry. Empty if the entry has no commands or its proposer already has the
+/// replies.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Replies(#[serde(with = "byte_strings")] pub(crate) Vec<Bytes>);
 
-/// openraft wants its types to be serialisable. The log has an encoding of its own ([`crate::log`]).
+/// Serde support for byte strings, because openraft requires serialisable types. The log uses its own
+/// encoding ([`crate::log`]).
 mod byte_strings {
     use bytes::Bytes;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -107,7 +111,7 @@ mod byte_strings {
     }
 }
 
-// Commands may hold what must not stand in a log line: only their number is shown.
+// Commands may contain sensitive data, so only their count is shown.
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} commands", self.0.len())

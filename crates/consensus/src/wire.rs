@@ -1,7 +1,7 @@
-//! The bodies of messages between members. Entries stand in them as they stand in the log.
+//! Encoding of the message bodies between members. Entry payloads use the same encoding as in the log.
 //!
 //! ```text
-//! append: length of the head u32, little endian | head (postcard) | the entries' data, one after the other
+//! append: header length u32, little-endian | header (postcard) | concatenated entry payloads
 //! all others: postcard
 //! ```
 
@@ -14,7 +14,7 @@ use crate::limits::LOG_RECORD_BYTES_MAX;
 use crate::log::payload;
 use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote};
 
-/// Bytes that are no message of the consensus.
+/// The bytes are not a valid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the message can't be read")]
 pub(crate) struct Malformed;
@@ -24,18 +24,18 @@ struct AppendHead {
     vote: Vote,
     previous: Option<LogId>,
     committed: Option<LogId>,
-    /// Each with the length of its data.
+    /// Each entry's id and payload length.
     entries: Vec<(LogId, u32)>,
 }
 
-/// What precedes a snapshot's files.
+/// The header that precedes a snapshot's files.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotHead {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
 }
 
-/// Who asks to be taken in, and where it is reached.
+/// A request to join the group, with the sender's address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     pub(crate) address: String,
@@ -91,7 +91,7 @@ pub(crate) fn decode_append(mut body: Bytes) -> Result<AppendEntriesRequest<Type
         let payload = payload::decode(body.split_to(length)).map_err(|_| Malformed)?;
         entries.push(Entry { log_id, payload });
     }
-    // Indices of one message follow each other, whatever the sender believes.
+    // Do not trust the sender: the indexes in one message must be consecutive.
     let consecutive = entries
         .iter()
         .zip(entries.iter().skip(1))

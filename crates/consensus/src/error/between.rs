@@ -1,4 +1,4 @@
-//! What can go wrong between members, and with changing them.
+//! Errors for messages between members and for membership changes.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, MemberId};
@@ -7,33 +7,30 @@ use crate::wire::Malformed;
 
 use super::{Leader, who_leads};
 
-/// Why a message of another member was not taken.
+/// Why a message from another member was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It belongs to another cluster.
+    /// The message is from another cluster.
     #[error("this server belongs to cluster {ours}, the message to cluster {theirs}")]
     OtherCluster {
-        /// This server's.
         ours: ClusterId,
-        /// The sender's.
         theirs: ClusterId,
     },
-    /// It belongs to another group.
+    /// The message is for another group.
     #[error("this is group {ours}, the message is for group {theirs}")]
     OtherGroup {
-        /// This member's.
         ours: String,
-        /// The sender's.
         theirs: String,
     },
-    /// It is for another member: the one that was here is gone, or the sender has a wrong address.
+    /// The message is for another member. Either the previous member at this address is gone, or the sender
+    /// has the wrong address.
     #[error(
         "the message is for member {meant}; here is member {here}: a member that lost its directory has a new id"
     )]
     OtherMember {
-        /// Who was meant.
+        /// The intended receiver.
         meant: MemberId,
-        /// Who is here.
+        /// This member.
         here: MemberId,
     },
     /// The sender has this member's id.
@@ -41,38 +38,38 @@ pub enum Refusal {
         "two servers are member {0}: one of them has a copy of the other's directory. Stop it, and give it an empty one"
     )]
     SameMember(MemberId),
-    /// This member belongs to no group yet.
+    /// This member does not belong to a group yet.
     #[error("this member belongs to no group yet")]
     NotFormed,
-    /// This member belongs to a group of the same name that was formed at another time.
+    /// This member belongs to a group with the same name but a different formation id.
     #[error("this member belongs to another formation of the group: the two must never be joined")]
     OtherFormation,
-    /// This member belongs to a group already.
+    /// This member already belongs to a group.
     #[error("this member belongs to a group already")]
     Initialised,
-    /// The message can't be read.
+    /// The message cannot be decoded.
     #[error("the message can't be read: is the other server of another version?")]
     Malformed,
-    /// A snapshot is arriving already.
+    /// Another snapshot is already being received.
     #[error("another snapshot is arriving; try again later")]
     Busy,
-    /// It still works on what it was sent before.
+    /// This member is still processing earlier messages.
     #[error("this member still works on what it was sent before: is its disk slow or full?")]
     Behind,
-    /// A group is to be formed with other members than this one was told of.
+    /// The bootstrap initiator's peer list differs from this member's.
     #[error(
         "this member was given {ours} as its peers, the one that forms the group {theirs}: give all the same list"
     )]
     OtherList {
-        /// This member's list.
+        /// This member's peer list.
         ours: String,
-        /// The list of the one that forms the group.
+        /// The initiator's peer list.
         theirs: String,
     },
-    /// What was asked for can't be done by or to this group.
+    /// The requested membership change was rejected.
     #[error(transparent)]
     Members(#[from] MembersError),
-    /// The disk said no.
+    /// A disk write failed.
     #[error("can't write {0}")]
     Disk(String),
     /// The group has stopped.
@@ -106,59 +103,55 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// Why the members of a group were not changed.
+/// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
-    /// Another member leads, or none.
+    /// This member is not the leader.
     #[error("this member does not lead group {group}{}", who_leads(leader.as_ref()))]
     NotLeader {
-        /// The name of the group.
         group: String,
-        /// Who leads, where known.
+        /// The current leader, if known.
         leader: Option<Leader>,
     },
     /// There is no such member.
     #[error("group {group} has no member {member}")]
     Unknown {
-        /// The name of the group.
         group: String,
-        /// Who was named.
         member: MemberId,
     },
-    /// It votes already.
+    /// The member is already a voter.
     #[error("member {0} is a voter already")]
     Voter(MemberId),
-    /// It has to catch up first.
+    /// The learner must catch up before it can be promoted.
     #[error("member {member} {}", lag.map_or("has not been reached yet".to_owned(), |lag| format!("lacks {lag} entries: wait until it has caught up")))]
     Behind {
-        /// Which.
         member: MemberId,
-        /// Entries that it lacks, where known.
+        /// Number of entries that it is missing, if known.
         lag: Option<u64>,
     },
-    /// The group would have no voter.
+    /// The change would remove the last voter.
     #[error("member {0} is the only voter: a group without one can never decide anything again")]
     LastVoter(MemberId),
-    /// Too few of the voters that would be left are reached: the group could not decide anything any more.
+    /// Too few of the remaining voters are reachable to form a quorum.
     #[error(
         "of the {voters} voters that would be left only {reached} are reached: bring the others back first"
     )]
     NoMajority {
-        /// Voters that would be left.
+        /// Number of voters after the change.
         voters: usize,
-        /// Those of them that answer.
+        /// How many of those voters are reachable.
         reached: usize,
     },
-    /// No more members fit.
+    /// The group has reached its member limit.
     #[error("the group has {0} members already: remove those that are gone first")]
     TooMany(usize),
-    /// Another change is under way.
+    /// Another membership change is in progress.
     #[error("another change of the members is under way")]
     InProgress,
-    /// An address that can't be recorded.
+    /// The address is invalid.
     #[error("{0:?} is not an address of the form HOST:PORT")]
     Address(String),
-    /// It took too long. Whether it is done is not known.
+    /// The change timed out, and its outcome is unknown.
     #[error("whether the members were changed is not known: no majority answered in time")]
     TimedOut,
     /// The group stopped.

@@ -1,45 +1,47 @@
-//! What a new member does next, given what its peers say. No I/O.
+//! Chooses a new member's next bootstrap step from its peers' replies. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Description, FormationId};
 
-/// What a new member knows of itself.
+/// The new member's own state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Me {
     pub(crate) member: u64,
     pub(crate) address: String,
-    /// Whether it has voted in a formation that came to nothing.
+    /// Whether it voted in a bootstrap attempt that was never completed.
     pub(crate) voted: bool,
 }
 
-/// What it does next.
+/// The next bootstrap step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Looks again later; why, for people.
+    /// Poll again later. Holds a human-readable reason.
     Wait(String),
-    /// Forms the group with these members: all of them are new, and this one has the lowest id of those that can.
+    /// Bootstrap the group with these members. All are new, and this one has the lowest id among those that
+    /// have not voted.
     Form(BTreeMap<u64, String>),
-    /// Takes the group's messages from now on: it is one of its members already.
+    /// Start accepting the group's messages. This member is already in its membership.
     Enter(FormationId),
-    /// Takes the group's messages, and asks whoever is at that address to take it in.
+    /// Start accepting the group's messages, and send a join request to this address.
     Join(FormationId, String),
 }
 
-/// What keeps a member that has a state, and belongs to no formation, from beginning a group with it.
+/// Why a member that has state but no formation id, such as a restored member, must not start a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Hindrance {
-    /// Another one of that kind goes before it: it looks again later.
+    /// Another such member has a lower address and takes precedence. Poll again later.
     Earlier(String),
-    /// Another one goes after it, but may have looked when this one was not there yet, and still wait for a third that is silent: it looks again
-    /// when that is over.
+    /// Another such member has a higher address. It may have polled before this member started and still be
+    /// waiting for an unresponsive third peer. Poll again after that wait has timed out.
     Asking(String),
-    /// Another group is there, at this address. That is final, for later starts too: while its members are away for a moment, this one must not
-    /// take their place.
+    /// Another group exists at this address. This result is final and survives restarts, so that this member
+    /// cannot replace the group during a brief outage.
     Begun(String),
 }
 
-/// Why a member begins no group where it has met another at that address, whenever that was, and the ways out, for people.
+/// Tells the operator that another group was found at `at`, now or on an earlier start, and how to resolve
+/// the conflict.
 pub(crate) fn other_group(at: &str) -> String {
     format!(
         "another group was met at {at}, which knows nothing of what this member has. Start this one with an empty directory, and it joins; or, if \
@@ -47,8 +49,9 @@ pub(crate) fn other_group(at: &str) -> String {
     )
 }
 
-/// `address`: this member's own; `peers` as for [`decide`]; `has_waited`: all looks that began before this member was there are over. Who does not
-/// answer hinders nobody: after a restore the others are not there yet.
+/// Checks whether the member at `address` may start a group from its own state. `peers` is as for [`decide`].
+/// `has_waited` means that all polls that began before this member started have ended. Unreachable peers are
+/// ignored, because after a restore the others are not running yet.
 pub(crate) fn hindrance(
     address: &str,
     peers: &BTreeMap<String, Option<Description>>,
@@ -63,7 +66,7 @@ pub(crate) fn hindrance(
         return Some(Hindrance::Begun((*at).to_owned()));
     }
     if let Some((at, _)) = with_state.iter().find(|(at, _)| *at < address) {
-        // One that has met another group never begins by itself.
+        // That peer never starts a group by itself if it has found another group.
         return Some(Hindrance::Earlier(format!(
             "{at} has a state of its own, too, and goes first; if it begins no group, its status says why"
         )));
@@ -74,7 +77,8 @@ pub(crate) fn hindrance(
     })
 }
 
-/// `peers`: for each other address of the static list, what is there; `None` where nobody answered.
+/// Chooses the next step. `peers` maps each other address in the peer list to its reply, or to `None` if it
+/// did not answer.
 pub(crate) fn decide(me: &Me, listed: bool, peers: &BTreeMap<String, Option<Description>>) -> Step {
     let answers: Vec<(&String, &Description)> =
         peers.iter().filter_map(|(address, said)| said.as_ref().map(|said| (address, said))).collect();
@@ -91,7 +95,7 @@ pub(crate) fn decide(me: &Me, listed: bool, peers: &BTreeMap<String, Option<Desc
         (Some(formation), Some((address, _))) => {
             return enter_or_join(me, *formation, address, formed.iter().map(|(_, said)| *said));
         }
-        // A log without a formation is being given one.
+        // A peer with a log but no formation id is about to get one.
         (None, Some((address, _))) => return Step::Wait(format!("{address} is not ready yet")),
         (_, None) => {}
     }

@@ -1,18 +1,20 @@
-//! How a group comes to be: which formation this member belongs to, and the way there.
+//! Group bootstrap. A *formation* is one bootstrap of a group, identified by a random id.
 //!
-//! A group is formed once, by the member of its static list that has the lowest id, after **every** peer has answered that
-//! it is new and has promised, durably, to belong to that formation alone. Each formation has a random id that all
-//! messages carry: what belongs to another formation is refused, so that two of them can never share a vote. A new
-//! member that meets a formed group joins it as a learner. A member that has a log never changes its formation.
+//! A group is bootstrapped once, by the member of the peer list with the lowest id. First, **every** peer
+//! must report that it is new and durably promise to join only that formation. Every message carries the
+//! formation id and is rejected on a mismatch, so two formations can never share a vote. A new member that
+//! finds an existing group joins it as a learner. A member that has a log never changes its formation.
 //!
-//! One that has only voted may: the member that it voted for has the formation's log, or has lost it with its directory.
-//! In the first case that member refuses to promise anything, and nothing else is formed. In the second nothing was ever
-//! acknowledged, or a third member has the log too, and refuses likewise.
+//! A member that has only voted may change it. The candidate that it voted for either has the formation's log
+//! or lost it with its directory. In the first case the candidate refuses new promises, so no other group can
+//! form. In the second case either nothing was acknowledged, or a third member also has the log and refuses
+//! too.
 //!
-//! File `formation` in the group's directory. One that was restored, or was made by a member that nobody could reach, has none: it gets one when its
-//! member begins a group with what it has, which it does only where none of its peers belongs to another. Where one did, the file `hindrance` says
-//! so from then on, and later starts begin none either. It counts until there is a formation, which [`Group::open`](crate::Group::open) makes where
-//! no other peer is named.
+//! The formation is stored in the file `formation` in the group's directory. A restored directory, or one
+//! created by a member that did not accept connections, has no such file. The file is written when the member
+//! starts a group from its state, which it does only if no peer belongs to another group. If a peer does, the
+//! file `hindrance` records this and also blocks later starts. It applies until a formation exists, which
+//! [`Group::open`](crate::Group::open) creates if no other peer is configured.
 
 pub(crate) mod decide;
 mod run;
@@ -34,10 +36,10 @@ use crate::log::LogHandle;
 pub(crate) use run::Forming;
 
 const KIND: Kind = Kind { magic: *b"hayForm.", version: 1 };
-/// Holds the address at which another group was met.
+/// File that records the address at which another group was found.
 const HINDRANCE: Kind = Kind { magic: *b"hayHindr", version: 1 };
 
-/// Which forming of a group: drawn at random when it is formed.
+/// Identifies one bootstrap of a group. Chosen at random by the initiator.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormationId(pub u128);
 
@@ -53,34 +55,34 @@ impl fmt::Debug for FormationId {
     }
 }
 
-/// A formation: what a promise is about.
+/// One bootstrap of a group. Each peer promises to join exactly one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Formation {
     pub(crate) id: FormationId,
-    /// The voters it begins with and their addresses; none where this member joined later.
+    /// The initial voters and their addresses. Empty if this member joined later.
     pub(crate) members: BTreeMap<u64, String>,
 }
 
-/// What a member says of itself.
+/// A member's report of its own state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Description {
     pub(crate) member: u64,
-    /// Where it says that it is reached.
+    /// The address that it advertises.
     pub(crate) address: String,
     /// Whether it has a log.
     pub(crate) initialised: bool,
-    /// Whether it has voted: then it can't begin a log of its own.
+    /// Whether it has voted. If so, it cannot initiate a bootstrap.
     pub(crate) voted: bool,
     pub(crate) formation: Option<FormationId>,
-    /// Who leads, and where.
+    /// The leader's id and address.
     pub(crate) leader: Option<(u64, String)>,
-    /// All members that it knows of, learners too.
+    /// All members that it knows of, including learners.
     pub(crate) members: BTreeMap<u64, String>,
     /// As in [`GroupConfig`](crate::GroupConfig).
     pub(crate) state_version: u8,
 }
 
-/// This member stays in its formation as long as this is held.
+/// Guard that prevents this member from changing its formation.
 pub(crate) struct Held(
     #[expect(dead_code, reason = "held, not read")] OwnedRwLockReadGuard<Option<Formation>>,
 );
@@ -90,16 +92,16 @@ pub(crate) struct Formed {
     disk: SharedDisk,
     path: PathBuf,
     log: LogHandle,
-    /// Held for reading by each message while it is taken in, so that no message of one formation is on its way into
-    /// the log while this member changes to another.
+    /// Read-locked while a message is processed, so that a message from one formation cannot reach the log
+    /// while this member switches to another.
     record: Arc<RwLock<Option<Formation>>>,
     id: Mutex<Option<FormationId>>,
-    /// Where this member met another group at an earlier start, and began none for that.
+    /// The address of another group that an earlier start found. If set, this member must not start a group.
     pub(crate) hindered_by: Option<String>,
 }
 
 impl Formed {
-    /// Reads what is recorded. Blocks.
+    /// Reads the `formation` and `hindrance` files. Blocks.
     pub(crate) fn open(disk: SharedDisk, dir: &std::path::Path, log: LogHandle) -> Result<Self, StartError> {
         let path = dir.join("formation");
         let record: Option<Formation> = KIND.read(disk.as_ref(), &path)?;
@@ -111,23 +113,23 @@ impl Formed {
         Ok(Self { disk, path, log, record: Arc::new(RwLock::new(record)), id, hindered_by })
     }
 
-    /// The formation in the messages that this member sends.
+    /// The formation id to put in outgoing messages.
     pub(crate) fn id(&self) -> Option<FormationId> {
         *self.id.lock()
     }
 
-    /// Whether this member has no log: whatever it promised, it has acknowledged nothing.
+    /// Whether this member has no log. If so, it has acknowledged nothing, whatever it has promised.
     pub(crate) fn pristine(&self) -> bool {
         let index = self.log.shared.index.lock();
         index.last().is_none() && index.purged.is_none()
     }
 
-    /// Whether this member has voted.
     pub(crate) fn voted(&self) -> bool {
         self.log.shared.vote.lock().is_some()
     }
 
-    /// Leave to take in a message of `theirs`: this member stays in that formation as long as it is held.
+    /// Checks that a message's formation id, `theirs`, matches. The formation cannot change while the
+    /// returned guard is held.
     pub(crate) async fn hold(&self, theirs: Option<FormationId>) -> Result<Held, Refusal> {
         let record = self.record.clone().read_owned().await;
         let ours = record.as_ref().map(|record| record.id);
@@ -138,13 +140,13 @@ impl Formed {
         }
     }
 
-    /// Nothing else is taken in meanwhile.
+    /// Locks the formation exclusively, which blocks incoming messages and promises.
     pub(crate) async fn lock(&self) -> RwLockWriteGuard<'_, Option<Formation>> {
         self.record.write().await
     }
 
-    /// Belongs to `formation` from now on, durably; refused once this member has a log. Must not be dropped half way: the file
-    /// would still be written, beside that of the next promise.
+    /// Durably joins `formation`. Fails if this member has a log. Not cancel-safe: the file write would
+    /// continue and race with the write of the next promise.
     pub(crate) async fn enter(&self, formation: Formation) -> Result<(), Refusal> {
         let mut record = self.record.write().await;
         if record.as_ref() == Some(&formation) {
@@ -156,7 +158,8 @@ impl Formed {
         self.keep(&mut record, formation).await
     }
 
-    /// Records `formation` for a member that has formed it alone: nobody else can have.
+    /// Durably records `formation` without checks. Used directly when this member bootstraps alone, so that
+    /// no other formation can conflict.
     pub(crate) async fn keep(
         &self,
         record: &mut Option<Formation>,
@@ -168,7 +171,7 @@ impl Formed {
         Ok(())
     }
 
-    /// Records, durably, that another group was met at that address.
+    /// Durably records that another group was found at address `at`.
     pub(crate) async fn note_hindrance(&self, at: &str) -> Result<(), Refusal> {
         self.publish(HINDRANCE, self.path.with_file_name("hindrance"), at.to_owned()).await
     }

@@ -1,4 +1,4 @@
-//! A new member on its way into a group: asks its peers, again and again, until it belongs to one.
+//! The bootstrap task: a new member polls its peers until it belongs to a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use crate::transport::CallKind;
 use crate::types::Raft;
 use crate::wire::{self, JoinRequest};
 
-/// A new member on its way into a group.
+/// State of the bootstrap task.
 pub(crate) struct Forming {
     pub(crate) me: MemberId,
     pub(crate) address: String,
-    /// The other addresses of the static list.
+    /// The other addresses in the peer list.
     pub(crate) peers: Vec<String>,
-    /// Whether its own address is in that list.
+    /// Whether this member's own address is in the peer list.
     pub(crate) listed: bool,
-    /// It has a state and belongs to no formation: it was restored, or others could not reach it before. Until it has begun a group it does not
-    /// stand for election.
+    /// Whether this member has state but no formation id, because it was restored or did not accept
+    /// connections before. It does not campaign until it has started a group.
     pub(crate) begins: bool,
     pub(crate) formed: Arc<Formed>,
     pub(crate) network: Network,
     pub(crate) raft: Raft,
     pub(crate) random: SharedRandom,
-    /// What it waits for, for people; `None` once it belongs to a group.
+    /// Human-readable reason why the member is waiting. `None` once it belongs to a group.
     pub(crate) news: watch::Sender<Option<String>>,
 }
 
 impl Forming {
-    /// Until this member belongs to a group: it has a log of it.
+    /// Runs until this member belongs to a group, that is, has the group's log.
     pub(crate) async fn run(self) {
         if self.begins && !self.begin().await {
             return;
@@ -62,26 +62,27 @@ impl Forming {
         }
     }
 
-    /// Members that start together must not ask in step for ever.
+    /// Sleeps with jitter, so that members that start together do not poll in lockstep.
     async fn pause(&self) {
         let share = f64::from(self.random.u32()) / f64::from(u32::MAX);
         tokio::time::sleep(RAFT_FORMATION_EVERY.mul_f64(0.5 + share)).await;
     }
 
-    /// Begins a group of this member with the state that it has, and gives whether it did. Not where another group is there: both would take
-    /// writes, and neither would know of the other's.
+    /// Starts a group from this member's existing state and returns whether it did. Refuses if another group
+    /// exists, because both would accept writes independently.
     async fn begin(&self) -> bool {
         if let Some(at) = &self.formed.hindered_by {
             return self.give_up(at);
         }
         let mut has_waited = false;
         loop {
-            // Before it looks: one that looked when this one was not there yet has written down by now that it has begun.
+            // Pause before polling, so that a peer that polled before this member started has time to record
+            // its new group.
             self.pause().await;
             let peers = self.ask_peers().await;
             match hindrance(&self.address, &peers, has_waited) {
                 Some(Hindrance::Begun(at)) => {
-                    // It looks no more meanwhile: the other group may be away by then.
+                    // Do not poll again while retrying, because the other group may be unreachable by then.
                     while let Err(error) = self.formed.note_hindrance(&at).await {
                         self.tell(format!("{}. That is not noted yet: {error}", other_group(&at)));
                         self.pause().await;
@@ -102,7 +103,8 @@ impl Forming {
         }
     }
 
-    /// Begins no group for the one that was met at that address: `false`, as [`Self::begin`] gives it.
+    /// Reports that the group found at `at` blocks this member. Returns `false`, as the result for
+    /// [`Self::begin`].
     fn give_up(&self, at: &str) -> bool {
         let why = other_group(at);
         tracing::error!(group = self.network.group, member = %self.me, why, "begins no group");
@@ -110,7 +112,8 @@ impl Forming {
         false
     }
 
-    /// With `async` it waits for the disk until its next start, as one that is not alone does: others are to join it.
+    /// Records a new formation and enables elections. Even with `async` durability, the log stays synced
+    /// until the next start, because other members are expected to join.
     async fn begin_alone(&self) -> Result<(), Refusal> {
         let members = BTreeMap::from([(self.me.0, self.address.clone())]);
         let formation = Formation { id: FormationId(self.random.u128()), members };
@@ -120,7 +123,7 @@ impl Forming {
         Ok(())
     }
 
-    /// A member that came back at another address says so, until the group knows.
+    /// If this member's address has changed, reports it to the leader until the membership is updated.
     async fn announce(&self) {
         loop {
             tokio::time::sleep(RAFT_FORMATION_EVERY * 4).await;
@@ -130,7 +133,7 @@ impl Forming {
                 let node = now.membership_config.membership().get_node(&self.me.0);
                 (node.map(|node| node.addr.clone()), now.state.is_leader())
             };
-            // One that was removed does not ask to be taken in again; a leader sets its own right.
+            // A removed member does not ask to rejoin, and a leader updates its own address.
             if leads || recorded.is_none_or(|recorded| recorded == self.address) {
                 return;
             }
@@ -148,7 +151,7 @@ impl Forming {
         }
     }
 
-    /// One look at the peers and what follows; what it waits for, for people.
+    /// Polls the peers once and acts on the result. Returns a human-readable reason if the member must wait.
     async fn step(&self) -> Option<String> {
         let peers = self.ask_peers().await;
         let me = Me { member: self.me.0, address: self.address.clone(), voted: self.formed.voted() };
@@ -186,8 +189,8 @@ impl Forming {
         self.network.ask(address, kind, to, body).await
     }
 
-    /// Takes every peer's promise, and forms the group. Broken off anywhere, nothing has happened: promises of a formation
-    /// that never was bind nobody.
+    /// Collects a promise from every peer, then bootstraps the group. An interruption is harmless, because
+    /// promises for an uncompleted formation are not binding.
     async fn form(&self, members: BTreeMap<u64, String>) -> Result<(), String> {
         let formation = Formation { id: FormationId(self.random.u128()), members };
         self.formed.enter(formation.clone()).await.map_err(|e| e.to_string())?;
@@ -201,7 +204,7 @@ impl Forming {
             }
         });
         join_all(promises).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-        // While this is held nobody else can have this member's promise.
+        // The lock prevents this member from promising to another initiator.
         let record = self.formed.lock().await;
         if record.as_ref() != Some(&formation) || !self.formed.pristine() || self.formed.voted() {
             return Err("another member formed a group meanwhile".to_owned());

@@ -1,4 +1,4 @@
-//! Messages of the seam as they stand on the wire.
+//! Conversions between the transport types and their gRPC messages.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, MemberId};

@@ -1,4 +1,4 @@
-//! The serving end: one service for all groups of a process.
+//! The gRPC server side: one service for all groups in a process.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,31 +16,32 @@ use crate::transport::CallKind;
 
 use super::convert::{ack_out, envelope_in, error_in, error_out, part_in};
 
-/// The groups of a process, as other processes reach them. Serve it behind a guard: `hay_proto::rpc::serve_raft`.
+/// Routes incoming Raft calls to the groups of this process. Serve it with `hay_proto::rpc::serve_raft`,
+/// which authenticates the callers.
 #[derive(Default)]
 pub struct RaftEndpoint {
     groups: RwLock<HashMap<String, (Role, Group)>>,
 }
 
 impl RaftEndpoint {
-    /// One that knows no group yet.
+    /// Creates an endpoint with no groups.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// Gives messages of `group`'s name to it from now on. Only members in `role` may send them.
+    /// Registers `group` under its name. Only peers with `role` may send it messages.
     pub fn add(&self, role: Role, group: Group) {
         self.groups.write().insert(group.name().to_owned(), (role, group));
     }
 
-    /// Takes no more messages for the group of that name.
+    /// Unregisters the group with this name.
     pub fn remove(&self, name: &str) {
         self.groups.write().remove(name);
     }
 
     fn group(&self, name: &str, peer: Option<&Peer>) -> Result<Group, Status> {
         let (role, group) = self.groups.read().get(name).cloned().ok_or_else(|| {
-            // As a server that is starting: it is asked again.
+            // The server may still be starting, so return a retryable error.
             to_status(Failure::new(ErrorCode::Unavailable, format!("this server has no group {name} yet")))
         })?;
         match peer {
@@ -90,7 +91,7 @@ impl Raft for RaftEndpoint {
     ) -> Result<Response<Self::InstallSnapshotStream>, Status> {
         let peer = request.extensions().get::<Peer>().copied();
         let mut parts = request.into_inner();
-        // The first part names the group; it is handed on with the others.
+        // The first part names the group. It is then passed on with the other parts.
         let first = match parts.message().await? {
             Some(first) => part_in(first)?,
             None => return Err(to_status(crate::error::Refusal::Malformed.into())),

@@ -1,4 +1,4 @@
-//! What is told of a group's members, and the changes of them that are asked for, as messages.
+//! gRPC conversions for member status and membership changes.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tonic::Status;
 use crate::by_name::{MembersChange, MembersChanged};
 use crate::status::{GroupMember, GroupStatus};
 
-/// What is to be done.
+/// Decodes the requested membership change.
 ///
 /// # Errors
-/// `invalid_argument` for what is not known here.
+/// Returns `invalid_argument` if the kind of change is unknown.
 pub fn wanted_change(request: &v1::ChangeMembersRequest) -> Result<MembersChange, Status> {
     match request.change() {
         v1::MembersChange::Add => Ok(MembersChange::Add),
@@ -25,7 +25,7 @@ pub fn wanted_change(request: &v1::ChangeMembersRequest) -> Result<MembersChange
     }
 }
 
-/// What was done.
+/// Encodes the result of a membership change.
 pub fn changed_out(changed: MembersChanged) -> v1::ChangeMembersReply {
     let count = |voters: usize| u32::try_from(voters).unwrap_or(u32::MAX);
     v1::ChangeMembersReply {
@@ -35,7 +35,7 @@ pub fn changed_out(changed: MembersChanged) -> v1::ChangeMembersReply {
     }
 }
 
-/// All members of a group.
+/// Encodes the status of all members of a group.
 pub fn members_out(status: GroupStatus) -> Vec<v1::MemberStatus> {
     let leader = status.leader;
     let out = |member: GroupMember| {

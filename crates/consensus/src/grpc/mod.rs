@@ -1,4 +1,4 @@
-//! Groups over gRPC: the `Raft` service of `hay_proto` on both ends.
+//! gRPC client and server for the `Raft` service of `hay_proto`.
 
 mod convert;
 mod endpoint;

@@ -1,4 +1,4 @@
-//! The calling end: connections to the other members, signed as this process's role.
+//! The gRPC client side: connections to the other members, authenticated with this process's role.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use super::convert::{ack_in, envelope_out, error_in, part_out};
 use crate::limits::{RAFT_MEMBERS_MAX, RAFT_REDIAL_AFTER};
 use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
 
-/// Carries a group's messages over gRPC. Connections are opened at first use and kept; one that has gone silent is made
-/// anew, because TCP may take minutes to notice that its other end has come back.
+/// Sends a group's messages over gRPC. Connections are opened on first use and reused. An unresponsive
+/// connection is replaced, because TCP can take minutes to notice that the peer is back.
 pub struct GrpcTransport {
     credentials: Credentials,
     dial: Dial,
     peers: Arc<Peers>,
 }
 
-/// Makes connections to an address, to be opened at first use.
+/// Creates channels to an address. They connect on first use.
 pub type Dial = fn(&str) -> Result<Channels, AddressError>;
 
 #[derive(Default)]
@@ -32,17 +32,17 @@ struct Peers(Mutex<HashMap<String, Dialled>>);
 
 struct Dialled {
     service: DynRaft,
-    /// Calls in a row that nothing came back for.
+    /// Number of consecutive calls that got no response.
     silent: u32,
 }
 
 impl GrpcTransport {
-    /// Signs its calls with `credentials`: those of the role that the groups belong to.
+    /// Creates a transport that signs its calls with `credentials`, which must be those of the groups' role.
     pub fn shared(credentials: Credentials) -> Arc<dyn Transport> {
         Self::dialling(credentials, Channels::lazy)
     }
 
-    /// The same over connections of another kind.
+    /// Like `shared`, but creates its connections with `dial`.
     pub fn dialling(credentials: Credentials, dial: Dial) -> Arc<dyn Transport> {
         Arc::new(Self { credentials, dial, peers: Arc::default() })
     }
@@ -53,7 +53,7 @@ impl GrpcTransport {
             return Ok(known.service.clone());
         }
         let channels = (self.dial)(address).map_err(|e| TransportError::Unreachable(e.to_string()))?;
-        // Addresses come from the members and the static list; those that left don't stay for ever.
+        // Bound the map, so that connections to former members do not accumulate.
         if peers.len() >= 4 * RAFT_MEMBERS_MAX {
             peers.clear();
         }
@@ -63,7 +63,8 @@ impl GrpcTransport {
     }
 }
 
-/// Counts a call as silent unless it is told otherwise: the library drops calls that take too long.
+/// Drop guard that counts a call as unanswered unless `answered` is set. It is needed because openraft drops
+/// calls that take too long.
 struct Watched {
     peers: Arc<Peers>,
     address: String,

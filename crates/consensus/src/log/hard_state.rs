@@ -1,4 +1,4 @@
-//! What the log must remember beside its entries.
+//! Durable log state other than the entries: the vote, the purge position and any truncation in progress.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,15 @@ const KIND: Kind = Kind { magic: *b"hayRaftS", version: 1 };
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HardState {
     pub(crate) vote: Option<Vote>,
-    /// Entries up to here are gone: a durable snapshot holds what they did.
+    /// The last purged entry. A durable snapshot covers it and all earlier entries.
     pub(crate) purged: Option<LogId>,
-    /// Entries from here on are being removed; set before the first is touched, cleared after the last.
+    /// The first index of a truncation in progress. Set before any entry is removed, and cleared after the
+    /// last.
     pub(crate) truncating_from: Option<u64>,
 }
 
-/// The file that holds it. Replaced as a whole: votes, purges and truncations are rare.
+/// The file that stores the hard state. Each change rewrites it, because votes, purges and truncations are
+/// rare.
 pub(crate) struct HardStateFile {
     disk: SharedDisk,
     path: PathBuf,
@@ -43,7 +45,7 @@ impl HardStateFile {
         self.disk.as_ref()
     }
 
-    /// Makes a changed state durable.
+    /// Applies `change` and makes the result durable.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut HardState)) -> io::Result<()> {
         let mut next = self.state;
         change(&mut next);

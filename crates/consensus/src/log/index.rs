@@ -1,4 +1,4 @@
-//! Where each entry stands, and the newest entries themselves.
+//! In-memory index of the log: the disk location of each entry, and a cache of the newest entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,35 +7,35 @@ use super::segment::Segment;
 use crate::limits::LOG_CACHE_BYTES;
 use crate::types::{Entry, LogId};
 
-/// Where an entry's record stands.
+/// The disk location of an entry's record.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
-    /// Bytes of data.
+    /// Length of the record's data, in bytes.
     pub(crate) length: u32,
 }
 
 struct Slot {
     id: LogId,
-    /// `None` until it is written.
+    /// `None` until the entry is written.
     place: Option<Place>,
-    /// Bytes of all entries up to this one, counted from one that may be gone.
+    /// Cumulative size of the entries up to and including this one. The count may start at a purged entry.
     through: u64,
 }
 
-/// An entry as a reader finds it.
+/// The result of a lookup: a cached entry or its disk location.
 pub(crate) enum Located {
     InMemory(Entry),
     OnDisk(LogId, Place),
 }
 
-/// The entries between the purged position and the end.
+/// Index of the entries from the purge position to the end of the log.
 #[derive(Default)]
 pub(crate) struct LogIndex {
     pub(crate) purged: Option<LogId>,
     slots: VecDeque<Slot>,
-    /// The newest entries with their bytes, ending at the last slot.
+    /// The newest entries and their sizes. Ends at the last slot.
     cache: VecDeque<(Entry, usize)>,
     cache_bytes: usize,
 }
@@ -50,12 +50,12 @@ impl LogIndex {
         Self { purged, slots: slots.collect(), ..Self::default() }
     }
 
-    /// The last entry's id, or the purged one where no entry is left.
+    /// The id of the last entry, or of the last purged entry if the log is empty.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.slots.back().map(|slot| slot.id).or(self.purged)
     }
 
-    /// The id of an entry, also of the one purged last.
+    /// The id of the entry at `index`. Also works for the last purged entry.
     pub(crate) fn id(&self, index: u64) -> Option<LogId> {
         match self.purged {
             Some(purged) if purged.index == index => Some(purged),
@@ -63,7 +63,7 @@ impl LogIndex {
         }
     }
 
-    /// Bytes of the entries behind the first one.
+    /// Total size of all entries except the first.
     pub(crate) fn bytes(&self) -> u64 {
         let ends = self.slots.front().zip(self.slots.back());
         ends.map_or(0, |(first, last)| last.through - first.through)
@@ -78,7 +78,7 @@ impl LogIndex {
         (at < self.slots.len()).then_some(at)
     }
 
-    /// Adds an entry that is not written yet. Readers find it at once.
+    /// Adds an entry that is not written yet. It is visible to readers immediately.
     pub(crate) fn push(&mut self, entry: Entry, bytes: usize) {
         let through = self.slots.back().map_or(0, |slot| slot.through) + bytes as u64;
         self.slots.push_back(Slot { id: entry.log_id, place: None, through });
@@ -86,7 +86,7 @@ impl LogIndex {
         self.cache.push_back((entry, bytes));
     }
 
-    /// Notes where entries from `first` on were written, and lets old entries go from memory.
+    /// Records the disk locations of the entries starting at `first`, and evicts old entries from the cache.
     pub(crate) fn written(&mut self, first: u64, places: Vec<Place>) {
         if let Some(at) = self.position(first) {
             for (slot, place) in self.slots.range_mut(at..).zip(places) {
@@ -95,7 +95,7 @@ impl LogIndex {
         }
         while self.cache_bytes > LOG_CACHE_BYTES {
             let oldest = self.slots.len().saturating_sub(self.cache.len());
-            // What is not on disk yet is nowhere else.
+            // Never evict an unwritten entry, because the cache holds its only copy.
             if self.slots.get(oldest).is_none_or(|slot| slot.place.is_none()) {
                 break;
             }
@@ -109,7 +109,8 @@ impl LogIndex {
         }
     }
 
-    /// The entries of a range that are there, until `bytes_max` is passed; at least one where there is one.
+    /// Looks up the entries in `from..to`, up to `bytes_max` in total. The first entry is returned regardless
+    /// of its size.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Vec<Located> {
         let mut found = Vec::new();
         let mut bytes = 0;
@@ -134,17 +135,17 @@ impl LogIndex {
         found
     }
 
-    /// Where an entry stands, if it is written.
+    /// The disk location of an entry, if it has been written.
     pub(crate) fn place(&self, index: u64) -> Option<Place> {
         self.position(index).and_then(|at| self.slots.get(at)).and_then(|slot| slot.place.clone())
     }
 
-    /// Whether an entry is still there.
+    /// Whether the log still contains this entry.
     pub(crate) fn holds(&self, id: LogId) -> bool {
         self.position(id.index).and_then(|at| self.slots.get(at)).is_some_and(|slot| slot.id == id)
     }
 
-    /// Forgets the entries from `index` on.
+    /// Removes the entries at and after `index`.
     pub(crate) fn truncate(&mut self, index: u64) {
         while self.slots.back().is_some_and(|slot| slot.id.index >= index) {
             self.slots.pop_back();
@@ -154,7 +155,7 @@ impl LogIndex {
         }
     }
 
-    /// Forgets the entries up to `upto`.
+    /// Removes the entries up to and including `upto`.
     pub(crate) fn purge(&mut self, upto: LogId) {
         while self.slots.front().is_some_and(|slot| slot.id.index <= upto.index) {
             if self.cache.len() == self.slots.len() {
@@ -165,7 +166,7 @@ impl LogIndex {
         self.purged = self.purged.max(Some(upto));
     }
 
-    /// The least generation that still holds an entry.
+    /// The generation of the oldest segment that still holds an entry.
     pub(crate) fn oldest_generation(&self) -> Option<u64> {
         self.slots.front().and_then(|slot| slot.place.as_ref()).map(|place| place.segment.generation)
     }

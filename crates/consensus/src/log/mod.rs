@@ -1,14 +1,14 @@
-//! The log on disk: segments written ahead and used again, one writer thread, an index in memory.
+//! The on-disk Raft log: preallocated, reusable segments, one writer thread and an in-memory index.
 //!
-//! Directory `log/`:
-//! - `log-GENERATION`: a segment (see [`segment`]). The one with the greatest generation that holds records is
-//!   appended to; one after it is prepared for the next.
-//! - `spare-GENERATION`: an emptied segment, to be used again under a new generation.
-//! - `state`: vote, purged position, and a truncation that was begun (see [`hard_state`]).
+//! Files in `log/`:
+//! - `log-GENERATION`: a segment (see [`segment`]). Appends go to the highest generation that holds records.
+//!   A later one is preallocated as the next segment.
+//! - `spare-GENERATION`: an empty segment, to be reused under a new generation.
+//! - `state`: the vote, the purge position and any truncation in progress (see [`hard_state`]).
 //!
-//! A record is written once, with the number of bytes of its segment that were durable before it. What is damaged
-//! below such a number was acknowledged: that is corruption, and the log refuses to open. What is damaged above every
-//! such number was never acknowledged: a torn tail, which is zeroed.
+//! Each record is written once and stores how many bytes of its segment were already durable. Damage below
+//! such an offset affects acknowledged data, so the log reports corruption and refuses to open. Damage above
+//! all such offsets is treated as an unacknowledged torn tail and is zeroed.
 
 mod hard_state;
 mod index;

@@ -1,4 +1,4 @@
-//! What stands in a record's data: the payload of a log entry.
+//! Encoding of a log entry's payload, which is the data of a record.
 //!
 //! ```text
 //! kind u8: 0 blank
@@ -15,7 +15,7 @@ const BLANK: u8 = 0;
 const BATCH: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// Data that no payload encodes to.
+/// The data is not a valid payload.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the data of the record is no payload: {0}")]
 pub(crate) struct DecodeError(&'static str);

@@ -1,4 +1,4 @@
-//! Makes the next segment ready while the current one fills, so that no append waits for zeros.
+//! Preallocates the next segment while the current one fills, so that appends do not wait for zero-filling.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -11,19 +11,19 @@ use hay_common::ids::ClusterId;
 
 use super::segment::{self, FIRST_RECORD, Segment};
 
-/// What a segment is made of.
+/// A request to prepare one segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Order {
     pub(crate) generation: u64,
-    /// Drawn for it alone.
+    /// Random value chosen for this segment only.
     pub(crate) salt: u64,
-    /// Bytes to be written ahead.
+    /// Size to preallocate.
     pub(crate) bytes: u64,
-    /// An emptied segment that may be used.
+    /// An empty segment to reuse, if available.
     pub(crate) spare: Option<PathBuf>,
 }
 
-/// Writes a segment ahead under its final name, durably: it appears whole or not at all.
+/// Preallocates a segment, then gives it its final name atomically and durably.
 pub(crate) fn prepare(
     disk: &SharedDisk,
     dir: &Path,
@@ -31,7 +31,7 @@ pub(crate) fn prepare(
     order: &Order,
 ) -> io::Result<Segment> {
     let path = dir.join(segment::live_name(order.generation));
-    // A spare may be missing where an earlier try of this order failed after it was renamed.
+    // The spare may be missing if an earlier attempt failed after renaming it.
     let spare = match &order.spare {
         Some(spare) if disk.file_len(spare)?.is_some() => Some(spare.clone()),
         Some(_) | None => None,
@@ -48,7 +48,8 @@ pub(crate) fn prepare(
             }
             let file = disk.open(&new, OpenMode::CreateNew)?;
             fill(disk, dir, cluster, order, (&new, file)).inspect_err(|_| {
-                // Half of the zeros on a full disk: of use to nobody. It may be renamed already; then it is whole.
+                // Remove the partial file, which only wastes space on a full disk. If it was already renamed,
+                // it is complete.
                 let _ = disk.remove_file(&new);
             })
         }
@@ -109,7 +110,7 @@ impl Preparer {
         Ok(Self { tasks, ready })
     }
 
-    /// Orders the next segment. One order at a time.
+    /// Requests the next segment. Only one request may be outstanding.
     pub(crate) fn order(&self, order: Order) {
         self.send(Task::Prepare(order));
     }
@@ -119,11 +120,11 @@ impl Preparer {
     }
 
     fn send(&self, task: Task) {
-        // A thread that died shows where the segment is waited for.
+        // If the thread has died, `take` reports the error.
         let _ = self.tasks.give(task);
     }
 
-    /// Waits for the segment that was ordered.
+    /// Waits for the requested segment.
     pub(crate) fn take(&self) -> io::Result<Segment> {
         self.tasks.catch_up();
         self.ready.recv().map_err(|_| io::Error::other("the thread that prepares log segments has died"))?

@@ -1,22 +1,22 @@
-//! One record of a segment: a log entry with what is needed to judge it after a crash.
+//! The record format: one log entry, plus the metadata needed to validate it after a crash.
 //!
 //! ```text
 //!  0 magic "HyRl"      4 | 4 format u16 | 6 zero u16
-//!  8 mark            u64   of the segment: whatever else stands in the file never counts
+//!  8 mark            u64   the segment's mark; records with any other mark are ignored
 //! 16 index           u64 | 24 term u64 | 32 leader u64
-//! 40 synced          u64   bytes of this segment that were durable before the write that brought this record
-//! 48 committed       u64   1 + the index known committed then; 0: none
+//! 40 synced          u64   bytes of this segment that were durable before this record's write
+//! 48 committed       u64   1 + the commit index known at that time; 0 if none
 //! 56 length          u32   of the data | 60 CRC32C of the data u32
-//! 64 CRC32C of the 64 bytes before u32 | 68 zero u32
+//! 64 CRC32C of the preceding 64 bytes u32 | 68 zero u32
 //! 72 data, then zeros up to a multiple of 8
 //! ```
-//! Numbers are little endian. Magic, mark and the header's checksum stay where they are in every format to come.
+//! Integers are little-endian. The magic, mark and header checksum keep their offsets in all future formats.
 
 use crate::limits::LOG_RECORD_BYTES_MAX;
 
-/// Bytes before the data.
+/// Size of the header that precedes the data.
 pub(crate) const HEADER_BYTES: usize = 72;
-/// Records begin at multiples of this.
+/// Records start at offsets that are multiples of this.
 pub(crate) const ALIGN: usize = 8;
 const MAGIC: [u8; 4] = *b"HyRl";
 const FORMAT: u16 = 1;
@@ -33,14 +33,14 @@ pub(crate) struct Header {
     pub(crate) data_crc: u32,
 }
 
-/// What stands at a place where a header might be.
+/// The result of trying to parse a header at some offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// A header of this format.
+    /// A valid header in the current format.
     Header(Header),
-    /// A whole header of a format that this program does not know.
+    /// An intact header in a format that this program does not support.
     Newer(u16),
-    /// Anything else.
+    /// No valid header.
     Nothing,
 }
 
@@ -70,7 +70,7 @@ impl Header {
         bytes
     }
 
-    /// Looks at the beginning of `bytes` for a header of the segment with that `mark`.
+    /// Parses a header at the start of `bytes`. The header must carry the segment's `mark`.
     pub(crate) fn find(bytes: &[u8], mark: u64) -> Found {
         let Some(bytes) = bytes.first_chunk::<HEADER_BYTES>() else { return Found::Nothing };
         if !bytes.starts_with(&MAGIC) {
@@ -104,18 +104,18 @@ impl Header {
         Found::Header(header)
     }
 
-    /// Bytes of the whole record.
+    /// Size of the record, including header and padding.
     pub(crate) fn record_bytes(&self) -> u64 {
         record_bytes(self.length as usize)
     }
 
-    /// Whether `data` is what was written.
+    /// Whether `data` matches the header's length and checksum.
     pub(crate) fn fits(&self, data: &[u8]) -> bool {
         data.len() == self.length as usize && crc32c::crc32c(data) == self.data_crc
     }
 }
 
-/// Bytes of a record with `length` bytes of data.
+/// Size of a record with `length` bytes of data, including header and padding.
 pub(crate) fn record_bytes(length: usize) -> u64 {
     (HEADER_BYTES + length).next_multiple_of(ALIGN) as u64
 }

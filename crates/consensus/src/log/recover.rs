@@ -1,4 +1,4 @@
-//! Opening a log: what a crash left is told from what must not be, and only the former is mended.
+//! Log recovery at startup. Repairs what a crash can leave behind and rejects any other damage as corruption.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ struct Found {
     scan: Scan,
 }
 
-/// Opens or makes the log in `config.dir` and starts its threads.
+/// Opens or creates the log in `config.dir` and starts its threads.
 pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, StartError> {
     let dir = config.dir.clone();
     let io_at = |what: &'static str, path: &Path| {
@@ -32,8 +32,8 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
     if let Some(parent) = dir.parent() {
         disk.sync_dir(parent).map_err(io_at("can't sync", parent))?;
     }
-    // What a killed process renamed is there, and may not be durable yet. A vote that is relied on and then lost with the power
-    // could be given twice.
+    // A rename by a killed process is visible but may not be durable. If a vote were relied on and then lost
+    // in a power failure, the member could vote twice.
     disk.sync_dir(&dir).map_err(io_at("can't sync", &dir))?;
     let mut hard = HardStateFile::open(disk.clone(), &dir)?;
     let (generations, spares) = list(&disk, &dir)?;
@@ -84,7 +84,7 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
     LogHandle::start(config, opened, preparer, disk).map_err(io_at("can't start a thread for", &dir))
 }
 
-/// Generations of segments and of spares, in order. What was never finished goes.
+/// Returns the sorted generations of the segments and of the spares. Deletes unfinished files.
 fn list(disk: &SharedDisk, dir: &Path) -> Result<(Vec<u64>, Vec<u64>), StartError> {
     let io = |source| StartError::Io { what: "can't list", path: dir.to_owned(), source };
     let (mut live, mut spares) = (Vec::new(), Vec::new());
@@ -117,15 +117,16 @@ fn read(disk: &SharedDisk, config: &LogConfig, generation: u64) -> Result<Found,
     Ok(Found { segment: Arc::new(segment), scan })
 }
 
-/// What the segments add up to.
+/// The log as reconstructed from its segments.
 struct Tail {
     places: Vec<(LogId, Place)>,
-    /// Which of them is appended to and from where, if any has records worth keeping.
+    /// The position in the segment list and the offset at which appends continue. `None` if no segment can be
+    /// continued.
     active: Option<(usize, u64)>,
     committed: Option<u64>,
 }
 
-/// Puts the segments' records together, or says why they can't be whole.
+/// Combines the segments' records into one log. Fails if there is a gap or corruption.
 fn judge(found: &[Found], hard: &HardStateFile) -> Result<Tail, StartError> {
     let purged = hard.get().purged.map(|id| id.index);
     let cut = hard.get().truncating_from.unwrap_or(u64::MAX);
@@ -137,7 +138,8 @@ fn judge(found: &[Found], hard: &HardStateFile) -> Result<Tail, StartError> {
         tail.committed = tail.committed.max(scan.committed);
         for spot in &scan.spots {
             if spot.id.index >= cut {
-                // A truncation was under way: from here on nothing counts, here or in later segments.
+                // A truncation was in progress. Ignore all records from here on, including those in later
+                // segments.
                 tail.active = Some((number, spot.offset));
                 return Ok(tail);
             }
@@ -156,7 +158,7 @@ fn judge(found: &[Found], hard: &HardStateFile) -> Result<Tail, StartError> {
         }
         check_end(segment, scan, expected >= cut)?;
     }
-    // A segment that ends below the purged position can't be appended to: its indices would have a gap.
+    // Appending to a segment that ends below the purge position would leave a gap in its indexes.
     let last = tail.active.and_then(|(number, _)| found.get(number)).and_then(|f| f.scan.spots.last());
     if purged > last.map(|spot| spot.id.index) {
         tail.active = None;
@@ -164,7 +166,7 @@ fn judge(found: &[Found], hard: &HardStateFile) -> Result<Tail, StartError> {
     Ok(tail)
 }
 
-/// Damage below what was durable is no torn tail.
+/// Rejects a newer record format, and damage below the durable offset, which cannot be a torn tail.
 fn check_end(segment: &Segment, scan: &Scan, truncated_here: bool) -> Result<(), StartError> {
     if let Some(found) = scan.newer {
         return Err(StartError::NewerVersion { path: segment.path.clone(), found: found.into(), known: 1 });
@@ -185,8 +187,8 @@ struct Kept {
     end: u64,
 }
 
-/// Zeroes a torn tail and sets aside the segments that hold nothing: those in front of the first entry, and those
-/// behind the last but one that may serve as the next.
+/// Zeroes a torn tail and turns segments without live entries into spares. These are the segments before the
+/// first entry and after the last, except one that can serve as the next segment.
 fn mend(
     disk: &SharedDisk,
     dir: &Path,
@@ -222,7 +224,7 @@ fn mend(
             _ => emptied.push(segment),
         }
     }
-    // From the last backwards: a crash in between must not leave a gap.
+    // Rename in reverse order, so that a crash cannot leave a gap.
     for segment in emptied.iter().rev() {
         let spare = dir.join(segment::spare_name(segment.generation));
         disk.rename(&segment.path, &spare)?;
@@ -235,8 +237,8 @@ fn mend(
         write_again(active, end)?;
     }
     if was_truncating {
-        // The zeros of a process that was killed may be in memory alone. They look the same, and once nothing says any more that a
-        // truncation was under way, what comes back from under them is damage.
+        // Zeros written by a killed process may exist only in the page cache, so write them again. Once the
+        // truncation marker is cleared, old records that reappeared would count as corruption.
         let prepared = kept.prepared.iter().map(|segment| (segment, FIRST_RECORD));
         for (segment, end) in active.iter().map(|(found, end)| (&found.segment, *end)).chain(prepared) {
             segment.file.zero_ahead(end, segment.capacity)?;
@@ -250,9 +252,9 @@ fn mend(
     Ok(kept)
 }
 
-/// Makes durable what of the log's tail may not be. A process that died between write and sync leaves it in the kernel's
-/// memory alone; one whose sync failed leaves pages there that count as clean and that no further sync writes. Both look
-/// whole when they are read, so the same bytes are written to the same place before anything is built on them.
+/// Makes the log's tail durable by rewriting it in place before any new append. If a process died between
+/// write and sync, the tail is only in the page cache. If a sync failed, its pages are marked clean and no
+/// later sync writes them. In both cases the tail looks intact when read.
 fn write_again(active: &Found, end: u64) -> io::Result<()> {
     let Some(last) = active.scan.spots.iter().rev().find(|spot| spot.offset < end) else { return Ok(()) };
     let file = active.segment.file.as_ref();

@@ -1,16 +1,18 @@
-//! A segment: a file written ahead, filled with records from its beginning, and used again under a new generation.
+//! The segment format. A segment is a preallocated file that is filled with records and later reused under a
+//! new generation.
 //!
 //! ```text
 //!  0 magic "hayRaftL" 8 | 8 format u32: 2 | 12 zero u32 | 16 cluster id 16 | 32 generation u64
-//! 40 CRC32C of the 40 bytes before u32 | 44 salt u64 | 52 CRC32C of the 52 bytes before u32 | 56 zeros up to 64
+//! 40 CRC32C of bytes 0..40 u32 | 44 salt u64 | 52 CRC32C of bytes 0..52 u32 | 56 zeros up to 64
 //! 64 records
 //! ```
-//! The salt is drawn for each use of the file. Salt + generation (modulo 2^64) is the segment's mark, which each of its records carries.
-//! Records hold what clients store, and behind the last one stands what the file held before. Who does not know the salt can't have any of that
-//! pass for a record (docs/design/consensus.md).
+//! Each use of the file gets a random salt. Salt + generation (modulo 2^64) is the segment's *mark*, which
+//! every record carries. Records contain client data, and the file's previous contents remain after the last
+//! record. A client that does not know the salt cannot make such data look like a record
+//! (docs/design/consensus.md).
 //!
-//! Format 1 has no salt, and zeros from 44 on: the mark is the generation, which anybody can guess. Such a segment is read, and gets no
-//! further record.
+//! Format 1 has no salt and is zero from offset 44, so its mark is the easily guessed generation. Such
+//! segments are read but never appended to.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -24,45 +26,45 @@ use crate::types::LogId;
 
 use super::record::{ALIGN, Found, HEADER_BYTES, Header};
 
-/// Where the first record stands.
+/// Offset of the first record.
 pub(crate) const FIRST_RECORD: u64 = 64;
 const MAGIC: [u8; 8] = *b"hayRaftL";
 const FORMAT: u32 = 2;
 
-/// An open segment.
 pub(crate) struct Segment {
     pub(crate) generation: u64,
-    /// `None`: an earlier program has written it.
+    /// `None` for a format 1 segment, written by an older release.
     pub(crate) salt: Option<u64>,
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) path: PathBuf,
-    /// Bytes that were written ahead. Records beyond make the file grow, which costs but is right.
+    /// Preallocated size in bytes. Records beyond it extend the file, which is slower but correct.
     pub(crate) capacity: u64,
 }
 
 impl Segment {
-    /// What each of its records carries. No generation is ever given twice, so that it is another one even where the same salt was drawn.
+    /// The value that identifies this segment's records. Generations are never reused, so the mark differs
+    /// even if a salt repeats.
     pub(crate) fn mark(&self) -> u64 {
         self.salt.unwrap_or_default().wrapping_add(self.generation)
     }
 }
 
-/// The name of a segment in use.
+/// File name of a segment in use.
 pub(crate) fn live_name(generation: u64) -> String {
     format!("log-{generation:016x}")
 }
 
-/// The name of an emptied segment.
+/// File name of an empty segment kept for reuse.
 pub(crate) fn spare_name(generation: u64) -> String {
     format!("spare-{generation:016x}")
 }
 
-/// What a name in the log's directory stands for.
+/// The kind of file that a name in the log directory denotes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     Live(u64),
     Spare(u64),
-    /// Left by a crash before it was whole.
+    /// An incomplete file left by a crash.
     Unfinished,
     Other,
 }
@@ -77,7 +79,7 @@ pub(crate) fn parse_name(name: &Path) -> Name {
     live.or_else(|| name.strip_prefix("spare-").and_then(number).map(Name::Spare)).unwrap_or(Name::Other)
 }
 
-/// Writes a segment's header; not yet synced.
+/// Writes a segment's header without syncing it.
 pub(crate) fn write_header(
     file: &dyn DiskFile,
     cluster: ClusterId,
@@ -90,7 +92,7 @@ pub(crate) fn write_header(
     bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(cluster.as_bytes());
     bytes.extend_from_slice(&generation.to_le_bytes());
-    // By this an older program knows that it is a newer format, and no damage.
+    // This checksum lets an older release distinguish a newer format from corruption.
     let crc = crc32c::crc32c(&bytes);
     bytes.extend_from_slice(&crc.to_le_bytes());
     bytes.extend_from_slice(&salt.to_le_bytes());
@@ -100,7 +102,7 @@ pub(crate) fn write_header(
     file.write_all_at(&[IoSlice::new(&bytes)], 0)
 }
 
-/// Checks a segment's header against what it should be, and gives its salt.
+/// Validates a segment's header and returns its salt.
 pub(crate) fn check_header(
     path: &Path,
     bytes: &[u8],
@@ -116,7 +118,7 @@ pub(crate) fn check_header(
     let format = covered.get(8..12).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
     let salt = match format {
         1 => None,
-        // With another one all records would seem to be gone.
+        // The salt needs a checksum, because a corrupt salt would hide all records.
         FORMAT => Some(salt_in(head).ok_or_else(|| corrupt("its header's second checksum does not match"))?),
         _ => return Err(StartError::NewerVersion { path: path.to_owned(), found: format, known: FORMAT }),
     };
@@ -141,35 +143,36 @@ fn salt_in(head: &[u8; 64]) -> Option<u64> {
     salt.filter(|_| rest.starts_with(&crc32c::crc32c(covered).to_le_bytes()))
 }
 
-/// Where one entry stands in a segment.
+/// The location of one entry within a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Spot {
     pub(crate) id: LogId,
     pub(crate) offset: u64,
-    /// Bytes of data.
+    /// Length of the record's data, in bytes.
     pub(crate) length: u32,
-    /// Bytes of the segment that were durable before it was written.
+    /// Bytes of the segment that were durable before this record was written.
     pub(crate) synced: u64,
 }
 
-/// What a segment holds.
+/// The result of scanning a segment.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// The whole records from the front, their indices without a gap.
+    /// The intact records from the start of the segment, with consecutive indexes.
     pub(crate) spots: Vec<Spot>,
-    /// Where the first byte stands that is no such record.
+    /// The offset just past the last of those records.
     pub(crate) end: u64,
-    /// The greatest index known committed when one of these records was written.
+    /// The highest commit index stored in those records.
     pub(crate) committed: Option<u64>,
-    /// The most bytes that a header behind `end` says were durable before it.
+    /// The highest `synced` value in any header at or after `end`.
     pub(crate) synced_behind: u64,
-    /// Where the last header behind `end` ends; `end` where there is none.
+    /// The offset just past the last header at or after `end`, or `end` if there is none.
     pub(crate) stale_end: u64,
-    /// A format that this program does not know, where `end` was met.
+    /// The format of the record at `end`, if this program does not support it.
     pub(crate) newer: Option<u16>,
 }
 
-/// Reads the records of the segment with that `mark`. Never fails: what it means is judged by who knows the other segments.
+/// Scans the records that carry `mark`. Never fails: the caller interprets the result together with the other
+/// segments.
 pub(crate) fn scan(bytes: &[u8], mark: u64) -> Scan {
     let mut scan = Scan { end: FIRST_RECORD, ..Scan::default() };
     while let Some(header) = whole_record(bytes, scan.end, mark, &mut scan.newer) {
@@ -205,7 +208,8 @@ fn whole_record(bytes: &[u8], at: u64, mark: u64, newer: &mut Option<u16>) -> Op
     }
 }
 
-/// Headers of this segment behind the end: they tell a torn tail from damage, and must go before the next append.
+/// Searches for this segment's headers after the last intact record. They distinguish a torn tail from
+/// corruption, and must be erased before the next append.
 fn look_behind(bytes: &[u8], mark: u64, scan: &mut Scan) {
     scan.stale_end = scan.end;
     let mut at = scan.end as usize;
@@ -218,7 +222,7 @@ fn look_behind(bytes: &[u8], mark: u64, scan: &mut Scan) {
     }
 }
 
-/// Opens a segment that exists and reads it whole.
+/// Opens an existing segment and reads all of it.
 pub(crate) fn read_whole(disk: &dyn Disk, path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
     let file = disk.open(path, hay_common::disk::OpenMode::ReadWrite)?;
     let len = usize::try_from(file.len()?).map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! The log as openraft sees it.
+//! Adapts the log to openraft's storage traits.
 
 use std::fmt::Debug;
 use std::io;
@@ -19,11 +19,12 @@ use crate::apply::Reached;
 use crate::limits::{LOG_ENTRIES_SENT_BYTES, LOG_RECORD_BYTES_MAX};
 use crate::types::{Entry, LogId, StorageError, Types, Vote};
 
-/// The log as openraft sees it, and a reader of it.
+/// openraft's log storage and log reader.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: LogHandle,
-    /// How far the state is. `None`: a log without a state, as openraft's own tests have it, purges what it is told to.
+    /// The apply progress that purges wait for. `None` for a log without a state machine, as in openraft's
+    /// test suite, which purges without waiting.
     pub(crate) reached: Option<watch::Receiver<Reached>>,
 }
 
@@ -53,7 +54,8 @@ fn read_blocking(log: &LogHandle, located: Vec<Located>) -> Result<Vec<Entry>, (
             Located::InMemory(entry) => entries.push(entry),
             Located::OnDisk(id, place) => match read_entry(id, &place) {
                 Ok(entry) => entries.push(entry),
-                // Purged or truncated meanwhile, and its segment used again: no entry is no error.
+                // The entry was purged or truncated concurrently and its segment reused. A missing entry is
+                // not an error.
                 Err(_) if !log.shared.index.lock().holds(id) => break,
                 Err(error) => return Err((id, error)),
             },
@@ -155,7 +157,7 @@ impl RaftLogStorage<Types> for LogStore {
             }
             match &entry.payload {
                 EntryPayload::Normal(batch) => batch.1.note_appended(),
-                // Said before it is written: it is synced, and all before it.
+                // Clear the flag before the write, so that this entry and all earlier ones are synced.
                 EntryPayload::Membership(members) if members.nodes().count() > 1 => {
                     self.log.shared.is_alone.store(false, Ordering::Relaxed);
                 }
@@ -182,9 +184,9 @@ impl RaftLogStorage<Types> for LogStore {
 }
 
 impl LogStore {
-    /// Waits until the state holds the entries up to `upto`. The library asks for a received snapshot to be installed and
-    /// for the log below it to be purged at once, without waiting in between: a crash after the purge and before the
-    /// snapshot had its name would leave neither, and a member that can never start again.
+    /// Waits until the state machine has applied the entries up to `upto`. openraft requests the install of a
+    /// received snapshot and the purge below it at the same time. A crash after the purge but before the
+    /// snapshot's rename would lose both, and the member could never start again.
     async fn until_covered(&mut self, upto: LogId) -> Result<(), StorageError> {
         let Some(reached) = &mut self.reached else { return Ok(()) };
         let there = reached.wait_for(|reached| match reached {

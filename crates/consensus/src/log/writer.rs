@@ -1,4 +1,4 @@
-//! The one owner that writes the log: a thread.
+//! The writer thread, which performs all writes to the log.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -26,52 +26,55 @@ use crate::limits::LOG_SEGMENTS_SPARE;
 use crate::room::Room;
 use crate::types::{LogId, Types, Vote};
 
-/// What the log must be told.
+/// Configuration of the log.
 pub(crate) struct LogConfig {
     pub(crate) dir: PathBuf,
     pub(crate) cluster: ClusterId,
     pub(crate) name: String,
     pub(crate) segment_bytes: u64,
     pub(crate) durability: Durability,
-    /// Draws the segments' salts.
+    /// Source of the segment salts.
     pub(crate) random: SharedRandom,
 }
 
-/// Work since the start.
+/// Totals since startup.
 #[derive(Debug, Default)]
 pub(crate) struct LogCounters {
     pub(crate) syncs: AtomicU64,
     pub(crate) bytes: AtomicU64,
 }
 
-/// What recovery found.
+/// The state of the log after recovery.
 pub(crate) struct Opened {
     pub(crate) hard: HardStateFile,
     pub(crate) index: LogIndex,
-    /// From the oldest with entries to the one that is appended to. Never empty.
+    /// Segments from the oldest with entries to the active one. Never empty.
     pub(crate) live: Vec<Arc<Segment>>,
     pub(crate) prepared: Option<Arc<Segment>>,
     pub(crate) spares: Vec<PathBuf>,
-    /// Where the next record goes.
+    /// Offset of the next record in the active segment.
     pub(crate) end: u64,
     pub(crate) max_generation: u64,
     pub(crate) committed: Option<u64>,
 }
 
-/// What readers, the consensus and the writer thread share.
+/// State shared by readers, openraft and the writer thread.
 pub(crate) struct Shared {
     pub(crate) index: Mutex<LogIndex>,
     pub(crate) vote: Mutex<Option<Vote>>,
-    /// Rides in the next record: knowing it later is enough, so it costs no sync of its own.
+    /// The commit position. It is persisted in the next record and needs no sync of its own, because a stale
+    /// value is safe.
     pub(crate) committed: Mutex<Option<LogId>>,
-    /// Whether no other member has entries of this log or is about to get some. Only then appends don't wait for the disk with `async`: what
-    /// others hold must not be lost here (docs/design/consensus.md). A start finds it out when it is done, and the first entry that names others ends it.
+    /// Whether no other member has, or is about to receive, entries of this log. Only then does `async`
+    /// durability skip the sync on append, because entries that others hold must not be lost here
+    /// (docs/design/consensus.md). Set at the end of startup, and cleared by the first membership entry with
+    /// other members.
     pub(crate) is_alone: AtomicBool,
     pub(crate) counters: LogCounters,
     pub(crate) room: Arc<Room>,
 }
 
-/// A data block to be written, and the entry it belongs to.
+/// An encoded payload to write, and its entry's id.
 pub(crate) struct NewRecord {
     pub(crate) id: LogId,
     pub(crate) data: Vec<u8>,
@@ -82,12 +85,12 @@ pub(crate) enum Request {
     Vote(Vote, oneshot::Sender<io::Result<()>>),
     Truncate(u64, oneshot::Sender<io::Result<()>>),
     Purge(LogId, oneshot::Sender<io::Result<()>>),
-    /// Makes durable what is not, where appends don't wait for it.
+    /// Syncs pending appends. Used when appends do not wait for a sync.
     Sync,
     Stop,
 }
 
-/// The way to the log's writer, and what is shared with it.
+/// Handle to the writer thread and the state shared with it.
 #[derive(Clone)]
 pub(crate) struct LogHandle {
     pub(crate) shared: Arc<Shared>,
@@ -142,12 +145,13 @@ impl LogHandle {
         self.requests.give(request).map_err(|_| stopped())
     }
 
-    /// In a simulation what was sent is done when this returns: for those who would wait for it on the same thread.
+    /// In a simulation, runs all queued requests before returning. For callers that would otherwise block the
+    /// thread that has to run them.
     pub(crate) fn catch_up(&self) {
         self.requests.catch_up();
     }
 
-    /// Ends the writer after what it was asked before. Blocks.
+    /// Stops the writer after its queued requests. Blocks.
     pub(crate) fn stop(&self) {
         self.shared.room.close();
         if self.requests.end(Request::Stop).is_err() {
@@ -160,7 +164,7 @@ pub(crate) fn stopped() -> io::Error {
     io::Error::other("the log's writer has stopped")
 }
 
-/// [`LogCounters`] for the metrics: to find them by name costs more than to count.
+/// Metric handles for [`LogCounters`], cached because a lookup by name costs more than the increment.
 struct Counted {
     syncs: Counter,
     bytes: Counter,
@@ -171,7 +175,7 @@ struct Writer {
     counted: Counted,
     hard: HardStateFile,
     shared: Arc<Shared>,
-    /// The last one is appended to.
+    /// Segments in use. Appends go to the last one.
     live: VecDeque<Arc<Segment>>,
     prepared: Option<Arc<Segment>>,
     /// The segment that is being prepared.
@@ -179,10 +183,10 @@ struct Writer {
     spares: Vec<PathBuf>,
     preparer: Preparer,
     end: u64,
-    /// Bytes of the last segment that are durable.
+    /// Durable length of the active segment, in bytes.
     synced: u64,
     max_generation: u64,
-    /// What went wrong: from then on nothing is written. A failed sync is never tried again.
+    /// The first error. Nothing is written after it, and a failed sync is never retried.
     failed: Option<String>,
 }
 
@@ -196,7 +200,7 @@ impl Writer {
             Request::Truncate(index, done) => answer(done, self.guarded(|writer| writer.truncate(index))),
             Request::Purge(upto, done) => answer(done, self.guarded(|writer| writer.purge(upto))),
             Request::Sync => {
-                // What fails here is remembered, and answers the next append.
+                // A failure is recorded and returned by the next append.
                 let _ = self.guarded(Self::sync);
             }
             Request::Stop => {
@@ -221,14 +225,14 @@ impl Writer {
         self.live.back().ok_or_else(|| io::Error::other("the log has no segment"))
     }
 
-    /// Makes a changed hard state durable. A full disk is waited out: each try writes a file of its own, and what was stands
-    /// until one is whole.
+    /// Durably changes the hard state, retrying while the disk is full. Retries are safe because each writes
+    /// a new file, and the old state remains until one is complete.
     fn change(&mut self, change: impl Fn(&mut HardState)) -> io::Result<()> {
         let hard = &mut self.hard;
         self.shared.room.retry(&self.config.dir, || hard.change(&change))
     }
 
-    /// A vote rests on the log as it is: what stands in it must not go while the vote stays.
+    /// Syncs the log first. The vote is based on the log's contents, so it must not outlive them in a crash.
     fn save_vote(&mut self, vote: Vote) -> io::Result<()> {
         self.sync()?;
         self.change(|state| state.vote = Some(vote))?;
@@ -255,7 +259,8 @@ impl Writer {
         Ok(())
     }
 
-    /// How many of `records` go into the active segment; 0 says that it is full, or an earlier program's. An empty one takes one of any size.
+    /// How many of `records` fit in the active segment. Returns 0 if it is full or has no salt. An empty
+    /// segment accepts one record of any size.
     fn fitting(&self, records: &[NewRecord]) -> io::Result<usize> {
         let active = self.active()?;
         if active.salt.is_none() {
@@ -311,8 +316,8 @@ impl Writer {
         Ok(())
     }
 
-    /// A record that is larger than an empty segment makes it grow. Zeros go first: where there is no room for them, nothing
-    /// of the record has been written yet.
+    /// Extends the segment for a record that exceeds its capacity. Zeros are written first, so that a full
+    /// disk cannot leave a partial record.
     fn make_room(&self, segment: &Segment, end: u64) -> io::Result<()> {
         if end <= segment.capacity {
             return Ok(());
@@ -331,8 +336,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Goes on in the next segment. What stands in this one is durable first, so that a gap between segments is
-    /// always damage.
+    /// Switches to the next segment. The current one is synced first, so that a gap between segments always
+    /// means corruption.
     fn rotate(&mut self) -> io::Result<()> {
         self.sync()?;
         let next = match self.prepared.take() {
@@ -346,9 +351,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits for the segment that was ordered. A failure may be old (the disk was full for a moment, an hour ago): it is
-    /// ordered once more before it counts. A full disk is waited out: nothing of what is to be written has been, and the
-    /// group goes on without this member, or refuses commands where it is the only one.
+    /// Waits for the requested segment. A failure may be stale, for example from a briefly full disk, so it
+    /// is retried once. A full disk is retried until there is space, which is safe because the pending
+    /// records are not written yet. Meanwhile the group continues without this member, or rejects commands if
+    /// this is the only one.
     fn take_ordered(&mut self) -> io::Result<Segment> {
         let order = self.ordered.take().ok_or_else(|| io::Error::other("no log segment was ordered"))?;
         let first = self.preparer.take().or_else(|error| {
@@ -378,8 +384,8 @@ impl Writer {
         self.ordered = Some(order);
     }
 
-    /// Removes the entries from `index` on. The intention is durable first: whatever a crash leaves of the work is
-    /// finished at the next start.
+    /// Removes the entries at and after `index`. The intent is made durable first, so that the next start can
+    /// finish the work after a crash.
     fn truncate(&mut self, index: u64) -> io::Result<()> {
         let Some(place) = self.shared.index.lock().place(index) else { return Ok(()) };
         self.change(|state| state.truncating_from = Some(index))?;
@@ -402,7 +408,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Gives up the entries up to `upto`, and segments that hold no other.
+    /// Removes the entries up to and including `upto`, and recycles the segments that become empty.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.change(|state| state.purged = state.purged.max(Some(upto)))?;
         let (jumped, oldest) = {
@@ -437,7 +443,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The greatest generations stay: no generation may ever be given twice.
+    /// Deletes surplus spares. Keeps the highest generations, so that a generation is never reused.
     fn trim_spares(&mut self) {
         self.spares.sort();
         while self.spares.len() > LOG_SEGMENTS_SPARE {
@@ -447,6 +453,6 @@ impl Writer {
 }
 
 fn answer(done: oneshot::Sender<io::Result<()>>, result: io::Result<()>) {
-    // Who asked may be gone with the consensus.
+    // The receiver is gone if openraft has stopped.
     let _ = done.send(result);
 }

@@ -1,4 +1,4 @@
-//! Directories as crashes leave them: everything acknowledged must be there after the next start.
+//! Crash recovery tests: every acknowledged command must be present after the next start.
 
 use std::fs;
 use std::path::Path;
@@ -18,8 +18,8 @@ use crate::snapshot::Snapshots;
 use crate::types::{LogId, SnapshotMeta};
 use crate::{Group, GroupConfig, StartError};
 
-/// Copies of the directory taken while commands are written. A file-by-file copy is not one moment; so that it is a
-/// state which a crash could leave, snapshots are off and the segments are copied from the log's end to its front.
+/// Copies the directory while commands are being written. A file-by-file copy is not atomic. To get a state
+/// that a crash could leave, snapshots are disabled and segments are copied from newest to oldest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_taken_at_any_moment_hold_what_was_acknowledged_before() {
     let dir = tempfile::tempdir().unwrap();
@@ -62,12 +62,12 @@ async fn copies_taken_at_any_moment_hold_what_was_acknowledged_before() {
     }
 }
 
-/// Segments, the last first; `false` where one went away meanwhile.
+/// Copies the segments, newest first. Returns `false` if one disappeared during the copy.
 fn copy_in_order(from: &Path, to: &Path) -> bool {
     fs::create_dir_all(to.join("log")).unwrap();
     let mut names: Vec<_> = fs::read_dir(from.join("log")).unwrap().map(|e| e.unwrap().file_name()).collect();
-    // The last first: what is written on while it is copied may move on to the next segment, and a copy of that must not
-    // know more than the copy of the one before it.
+    // The writer may move to the next segment during the copy. Copying newest first ensures that no copied
+    // segment is ahead of the copy of its predecessor.
     names.sort();
     names
         .iter()
@@ -77,7 +77,7 @@ fn copy_in_order(from: &Path, to: &Path) -> bool {
         && fs::copy(from.join("identity"), to.join("identity")).is_ok()
 }
 
-/// The segment that was written last, and where its records end.
+/// The path of the last written segment, and the offset at which its records end.
 fn last_segment(dir: &Path) -> (std::path::PathBuf, usize) {
     let mut names: Vec<_> = fs::read_dir(dir.join("log")).unwrap().map(|e| e.unwrap().path()).collect();
     names.retain(|path| path.file_name().unwrap().to_string_lossy().starts_with("log-"));
@@ -88,7 +88,7 @@ fn last_segment(dir: &Path) -> (std::path::PathBuf, usize) {
     (path, end)
 }
 
-/// A crash of an append leaves any part of it: the log ends before it, with all that came earlier.
+/// A crash can leave any part of an append. Recovery drops that record and keeps all earlier ones.
 #[tokio::test]
 async fn an_append_cut_at_any_byte_is_a_torn_tail() {
     let dir = tempfile::tempdir().unwrap();
@@ -110,7 +110,7 @@ async fn an_append_cut_at_any_byte_is_a_torn_tail() {
         let file = torn.join("log").join(&name);
         let mut bytes = fs::read(&file).unwrap();
         if garbage {
-            // The block that did not arrive is the first one.
+            // The start of the record is lost but its end was written.
             bytes[record_start..=cut].fill(0);
         } else {
             bytes[cut..].fill(0);
@@ -127,7 +127,8 @@ async fn an_append_cut_at_any_byte_is_a_torn_tail() {
     }
 }
 
-/// Damage to what was acknowledged before something else was is no torn tail, and nothing may be cut for it.
+/// Damage to a record that precedes another acknowledged one is not a torn tail, so recovery must not
+/// truncate.
 #[tokio::test]
 async fn damage_below_the_synced_end_is_refused() {
     let dir = tempfile::tempdir().unwrap();
@@ -140,7 +141,7 @@ async fn damage_below_the_synced_end_is_refused() {
     group.propose(Bytes::from_static(b"the last command")).await.unwrap();
     group.shutdown().await.unwrap();
     let bytes = fs::read(&path).unwrap();
-    // Padding is covered by nothing, and holds nothing.
+    // Padding has no checksum and holds no data, so damage there goes unnoticed.
     let mut refused = 0;
     for at in (0..before.next_multiple_of(8)).step_by(5) {
         let bad = dir.path().join("bad");
@@ -190,7 +191,7 @@ async fn a_missing_segment_is_refused() {
     start(config(dir.path())).await.unwrap().0.shutdown().await.unwrap();
 }
 
-/// Segments are used again under new generations; what they held before never comes back.
+/// Records from a segment's earlier use must never reappear after it is reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recycled_segments_never_show_what_they_held_before() {
     let dir = tempfile::tempdir().unwrap();
@@ -200,7 +201,7 @@ async fn recycled_segments_never_show_what_they_held_before() {
         let (group, journal) = start(config.clone()).await.unwrap();
         assert_eq!(journal.commands(), expected);
         for n in 0..300 {
-            // All of one length: records of an earlier use would stand exactly where new ones are looked for.
+            // Equal lengths put stale records exactly where recovery looks for new ones.
             let command = Bytes::from(format!("{:0100}", expected.len() + n));
             group.propose(command).await.unwrap();
         }
@@ -215,7 +216,7 @@ async fn recycled_segments_never_show_what_they_held_before() {
     assert!(greatest > Some(12), "segments went round: {greatest:?}");
 }
 
-/// A power loss right after the first start must not take the directory's own name.
+/// The directory itself must survive a power loss right after the first start.
 #[tokio::test]
 async fn the_name_of_the_directory_is_durable_before_anything_is_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
@@ -229,8 +230,8 @@ async fn the_name_of_the_directory_is_durable_before_anything_is_acknowledged() 
     }
 }
 
-/// As a crash leaves it between the keeping of a received snapshot and the purge of the log: what stands in the log was never
-/// committed, and is of a later term than the snapshot.
+/// Simulates a crash between storing a received snapshot and purging the log. The log's entries were never
+/// committed and have a later term than the snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_ends_below_a_received_snapshot_goes_on_behind_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! A disk that fails when it is told to, and remembers what reached it.
+//! A test disk that injects failures and records its operations.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,41 +8,42 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, RealDisk, SharedDisk, Space};
 use parking_lot::{Condvar, Mutex};
 
-/// A disk on which nothing happens any more after a number of changes: as after `kill -9`, or with failing syncs.
+/// Fault state of a test disk. After a set number of operations, either all changes fail, as after `kill -9`,
+/// or only syncs.
 pub(crate) struct Failing {
     pub(crate) left: AtomicI64,
     syncs_only: bool,
-    /// How often space may still be zeroed; then the disk is full.
+    /// Remaining `zero_ahead` calls before they fail with a full disk.
     pub(crate) zeros_left: AtomicI64,
     pub(crate) zeros_refused: AtomicI64,
-    /// No file is made any more, and none grows.
+    /// If set, files cannot be created or extended.
     full: AtomicBool,
-    /// How often that was said.
+    /// Number of operations rejected because `full` was set.
     pub(crate) full_said: AtomicUsize,
-    /// What is done to files with this in their path waits until it is let go.
+    /// Changes to files whose path contains this string block until `let_go`.
     held: Mutex<Option<&'static str>>,
     let_go: Condvar,
     waiting: AtomicUsize,
-    /// What reached files and directories, in order.
+    /// The writes and syncs performed, in order.
     pub(crate) events: Mutex<Vec<Event>>,
 }
 
-/// What reached a file or a directory.
+/// An operation performed on a file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// Bytes: from where, and how many.
+    /// A write, with its offset and length.
     Wrote(u64, u64),
     Synced,
     SyncedDir(PathBuf),
 }
 
 impl Failing {
-    /// Nothing happens any more after so many changes.
+    /// All changes fail after the first `left`.
     pub(crate) fn after(left: i64) -> Arc<Self> {
         Self::of(left, false)
     }
 
-    /// Syncs fail after so many.
+    /// Syncs fail after the first `left`.
     pub(crate) fn syncs_after(left: i64) -> Arc<Self> {
         Self::of(left, true)
     }
@@ -62,18 +63,18 @@ impl Failing {
         })
     }
 
-    /// Nothing reaches it any more, as from a process that is killed.
+    /// Fails all further changes, as if the process had been killed.
     pub(crate) fn kill(&self) {
         self.left.store(0, Ordering::SeqCst);
         self.let_go();
     }
 
-    /// Whether it is full.
+    /// Sets whether the disk is full.
     pub(crate) fn fill(&self, full: bool) {
         self.full.store(full, Ordering::SeqCst);
     }
 
-    /// Has every change of a file wait that has this in its path; the empty text stands in each.
+    /// Blocks changes to files whose path contains `part`. An empty string matches all files.
     pub(crate) fn hold(&self, part: &'static str) {
         *self.held.lock() = Some(part);
     }
@@ -83,12 +84,12 @@ impl Failing {
         self.let_go.notify_all();
     }
 
-    /// How much waits.
+    /// Number of blocked operations.
     pub(crate) fn holding(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)
     }
 
-    /// Whether anything waits.
+    /// Whether any operation is blocked.
     pub(crate) fn holds_any(&self) -> bool {
         self.holding() > 0
     }
@@ -110,16 +111,16 @@ impl Failing {
         Ok(())
     }
 
-    /// How often space was zeroed while the disk was not full.
+    /// Number of `zero_ahead` calls made while the disk was not full.
     pub(crate) fn zeroed(&self) -> i64 {
         i64::MAX - self.zeros_left.load(Ordering::SeqCst)
     }
 
-    /// Where the last write of records ended.
+    /// The end offset of the last record write.
     pub(crate) fn written_to(&self) -> u64 {
         let events = self.events.lock();
         let end = |event: &Event| match event {
-            // At 0 stand headers, and small files that are replaced as a whole.
+            // Skip writes at offset 0, which are segment headers and small files.
             Event::Wrote(from @ 1.., bytes) => Some(from + bytes),
             _ => None,
         };
@@ -221,7 +222,7 @@ impl DiskFile for FailingFile {
             self.1.zeros_refused.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
-        // Half of the zeros arrive.
+        // On failure, half of the zeros are written.
         self.1.spend(false).or_else(|e| self.0.zero_ahead(from, from + (to - from) / 2).and(Err(e)))?;
         self.0.zero_ahead(from, to)
     }

@@ -1,4 +1,4 @@
-//! What a group promises to its owner.
+//! Tests of the guarantees that a group gives its caller.
 
 use std::fs;
 use std::path::Path;
@@ -100,7 +100,7 @@ fn a_proposal_is_synced_while_the_one_before_it_is_applied() {
     runtime.block_on(group.shutdown()).unwrap();
 }
 
-/// A server's main thread waits for it, which every entry would wake.
+/// A server's main thread waits on `gone`, and must not wake for every entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_waits_for_the_end_of_a_group_is_not_woken_by_its_commands() {
     struct Woken(AtomicUsize);
@@ -142,7 +142,7 @@ async fn a_caller_that_goes_away_does_not_take_its_command_along() {
 async fn what_waits_is_bounded() {
     let dir = tempfile::tempdir().unwrap();
     let (group, journal) = start(config(dir.path())).await.unwrap();
-    // On one thread nothing is taken from the queue until this task waits.
+    // On a single-threaded runtime, the queue is not drained until this task yields.
     let mut waiting = Vec::new();
     let mut refused = 0;
     for n in 0..PROPOSALS_WAITING_MAX as u64 + 10 {
@@ -178,7 +178,7 @@ async fn snapshots_bound_the_log_and_bring_a_new_machine_up_to_date() {
     while group.status().snapshot.is_none_or(|at| at.index < 900) {
         tokio::task::yield_now().await;
     }
-    // It goes a moment later.
+    // The purge follows shortly after the snapshot.
     let raft = group.inner.raft.metrics();
     while raft.borrow().purged.is_none_or(|at| at.index < 800) {
         tokio::task::yield_now().await;
@@ -195,7 +195,7 @@ async fn snapshots_bound_the_log_and_bring_a_new_machine_up_to_date() {
     assert!(live < 12, "{live} segments are left of about 20 written");
     assert!(spare <= LOG_SEGMENTS_SPARE, "{spare} spare segments");
 
-    // A machine in memory starts from the snapshot and the rest of the log.
+    // An in-memory state machine is rebuilt from the snapshot and the rest of the log.
     let (group, journal) = start(config).await.unwrap();
     assert_eq!(journal.commands(), (0..1000).map(command).collect::<Vec<_>>());
     assert!(group.status().snapshot.is_some());
@@ -242,7 +242,7 @@ async fn a_full_disk_is_waited_out_and_commands_are_refused_meanwhile() {
     assert!(!group.status().full);
     assert_eq!(journal.commands().len(), 40);
 
-    // One that ends while it waits ends all the same, and comes back.
+    // A group that is waiting for free space can still shut down and restart.
     failing.zeros_left.store(0, Ordering::SeqCst);
     let writing = tokio::spawn({
         let group = group.clone();
@@ -270,14 +270,14 @@ async fn a_snapshot_without_room_is_made_later_and_a_large_command_waits() {
     while failing.full_said.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
-    // What the log has room for goes on.
+    // Commands that fit in the preallocated log still succeed.
     group.propose(command(1)).await.unwrap();
     failing.fill(false);
     while group.status().snapshot.is_none() {
         tokio::task::yield_now().await;
     }
 
-    // It is larger than any segment: the file must grow.
+    // This command is larger than any segment, so the file must grow.
     failing.fill(true);
     let large = tokio::spawn({
         let group = group.clone();
@@ -331,7 +331,7 @@ async fn a_directory_of_something_else_is_refused() {
     assert!(matches!(error, StartError::Corrupt { .. }), "{error}");
 }
 
-/// All entries; the vote stays.
+/// Deletes all log entries but keeps the vote.
 fn lose_log(dir: &Path) {
     for entry in fs::read_dir(dir.join("log")).unwrap() {
         let path = entry.unwrap().path();
@@ -355,7 +355,8 @@ async fn a_log_that_lost_what_the_state_holds_is_refused() {
     assert!(error.to_string().contains("the log ends at"), "{error}");
 }
 
-/// With `async` a power loss may take the log and not the state. What lies between is in no log then, and whoever joins needs it.
+/// With `async`, a power loss can lose the log but not the state. The entries after the snapshot are then in
+/// no log, so a joining member needs a newer snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_begins_behind_the_newest_snapshot_gets_another() {
     let dir = tempfile::tempdir().unwrap();
@@ -413,7 +414,7 @@ async fn asynchronous_durability_acknowledges_without_a_sync() {
     group.shutdown().await.unwrap();
 }
 
-/// Not a test of speed: prints what `docs/benchmarks.md` quotes. Run with `--nocapture`.
+/// Prints the figures quoted in `docs/benchmarks.md`, without asserting on speed. Run with `--nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposer_figures() {
     let dir = match std::env::var_os("HAY_BENCH_DIR") {

@@ -1,4 +1,4 @@
-//! Whole groups over a small real state machine.
+//! Tests of complete groups, using a small real state machine.
 
 mod cluster;
 mod crash;
@@ -19,17 +19,18 @@ use crate::{Group, GroupConfig, StartError, StateError, StateMachine};
 
 pub(crate) const CLUSTER: u128 = 0x1111_2222_3333_4444_5555_6666_7777_8888;
 
-/// What a [`Journal`] holds, also seen by the test.
+/// The state of a [`Journal`], shared with the test.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) commands: Vec<Bytes>,
     pub(crate) applied: Option<Bytes>,
-    /// Calls of `apply`, and the most commands one of them brought.
+    /// Number of `apply` calls. `most` is the largest number of commands in one call.
     pub(crate) calls: usize,
     pub(crate) most: usize,
 }
 
-/// Remembers all commands in order, in memory; answers each with its number. Snapshots are one file.
+/// In-memory state machine that records all commands in order and replies with each command's index. A
+/// snapshot is one file.
 #[derive(Default, Clone)]
 pub(crate) struct Journal(pub(crate) Arc<Mutex<Contents>>);
 
@@ -78,7 +79,7 @@ impl StateMachine for Journal {
     }
 }
 
-/// A group with small segments in `dir`.
+/// Configures a single-member group in `dir` with small segments.
 pub(crate) fn config(dir: &Path) -> GroupConfig {
     GroupConfig { segment_bytes: 16 << 10, ..GroupConfig::sole("test", dir, ClusterId::from_random(CLUSTER)) }
 }
@@ -89,14 +90,14 @@ pub(crate) async fn start(config: GroupConfig) -> Result<(Group, Journal), Start
     Ok((group, journal))
 }
 
-/// Command number `n`, of a length that varies.
+/// The command numbered `n`. Its length varies with `n`.
 pub(crate) fn command(n: u64) -> Bytes {
     let mut bytes = format!("command {n} ").into_bytes();
     bytes.resize(bytes.len() + (n as usize * 37) % 300, b'.');
     bytes.into()
 }
 
-/// A copy of a directory as a crash would leave it: file by file, while others may write.
+/// Copies a directory file by file, possibly during writes, to approximate the state after a crash.
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {

@@ -1,4 +1,4 @@
-//! openraft's own conformance suite over our log and snapshots.
+//! Runs openraft's conformance suite against this crate's log and snapshots.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::types::{StorageError, Types};
 
 struct Builder;
 
-/// Ends the threads and removes the directory.
+/// Stops the threads and removes the directory on drop.
 struct Guard(LogHandle, Applier, #[expect(dead_code, reason = "held, not read")] TempDir);
 
 impl Drop for Guard {
@@ -34,7 +34,7 @@ impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
             dir: dir.path().join("log"),
             cluster: ClusterId::from_random(CLUSTER),
             name: "suite".to_owned(),
-            // A few records a segment: the suite crosses their borders.
+            // Only a few records fit in a segment, so that the suite crosses segment boundaries.
             segment_bytes: 512,
             durability: Durability::Sync,
             random: SystemRandom::shared().unwrap(),

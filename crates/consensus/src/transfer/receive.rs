@@ -1,4 +1,5 @@
-//! The receiver's end: a fresh directory that either becomes a whole, verified, durable copy, or goes.
+//! Receives a snapshot into a new directory, which is deleted unless the copy is complete, verified and
+//! durable.
 
 use std::fs;
 use std::io::{self, Write};
@@ -14,7 +15,7 @@ use crate::limits::{RAFT_SNAPSHOT_FILES_MAX, RAFT_SNAPSHOT_STALL};
 use crate::snapshot::IncomingDir;
 use crate::transport::{ArrivingParts, FilePart, SnapshotEnd, SnapshotPart, TransportError};
 
-/// Why a snapshot did not arrive.
+/// Why receiving a snapshot failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
     #[error("the transfer of the snapshot was cut before its end")]
@@ -29,13 +30,13 @@ pub(crate) enum ReceiveError {
     Transport(#[from] TransportError),
 }
 
-/// A snapshot that is here, whole and durable.
+/// A complete, durable received snapshot.
 #[derive(Debug)]
 pub(crate) struct Arrived {
     pub(crate) dir: Arc<IncomingDir>,
 }
 
-/// Takes the parts behind the first one into `dir`. `progress` is told the bytes written so far.
+/// Writes the parts after `Begin` into `dir`. Calls `progress` with the number of bytes written so far.
 pub(crate) async fn receive(
     dir: IncomingDir,
     mut parts: ArrivingParts,
@@ -43,7 +44,8 @@ pub(crate) async fn receive(
 ) -> Result<Arrived, ReceiveError> {
     let (queue, arriving) = mpsc::channel(RPC_STREAM_DEPTH);
     let (written, mut news) = tokio::sync::watch::channel(0u64);
-    // It owns the directory: whatever happens to this future, the files go when nobody writes them any more.
+    // The writer owns the directory. Even if this future is cancelled, the files are deleted only after
+    // writing has stopped.
     let mut writing = tokio::task::spawn_blocking(move || write_all(dir, arriving, &written));
     let mut queue = Some(queue);
     loop {
@@ -53,7 +55,7 @@ pub(crate) async fn receive(
                 let part = match part {
                     Ok(part) => part,
                     Err(error) => {
-                        // The writer ends too, and may have had a better reason before.
+                        // Stop the writer, and prefer its error if it failed first.
                         drop(queue.take());
                         return match writing.await.map_err(io::Error::other)? {
                             Ok(_) | Err(ReceiveError::Cut) => Err(error),
@@ -65,7 +67,7 @@ pub(crate) async fn receive(
                 if let Some(queue) = &queue
                     && queue.send(part).await.is_err()
                 {
-                    // The writer has failed: it says why.
+                    // The writer has failed. Return its error.
                     return writing.await.map_err(io::Error::other)?;
                 }
                 if last {

@@ -1,4 +1,4 @@
-//! The sender's end: the files of a published snapshot, read part by part.
+//! Sends the files of a published snapshot as a stream of parts.
 
 use std::fs;
 use std::io::{self, Read};
@@ -18,14 +18,15 @@ use crate::transport::{
 
 type Outgoing = mpsc::Sender<io::Result<SnapshotPart>>;
 
-/// The parts of `snapshot`, read as they are taken: at most a few are in memory. `snapshot` is held as long as that goes on.
+/// Streams the parts of `snapshot`. They are read on demand, so only a few are in memory. `snapshot` is kept
+/// alive until reading ends.
 pub(crate) fn read_parts(begin: Envelope, snapshot: SnapshotDir) -> Parts {
     let (parts, queue) = mpsc::channel(RPC_STREAM_DEPTH);
     tokio::task::spawn_blocking(move || {
         let sent = send_all(&parts, begin, &snapshot.state_dir());
         if let Err(error) = sent {
             tracing::warn!(%error, "a snapshot could not be read for sending");
-            // A receiver that is gone needs no error.
+            // The receiver may have disconnected.
             let _ = parts.blocking_send(Err(error));
         }
     });
@@ -44,7 +45,7 @@ fn send_all(parts: &Outgoing, begin: Envelope, dir: &Path) -> io::Result<()> {
         let mut next = read_part(&mut file)?;
         loop {
             let data = std::mem::replace(&mut next, Bytes::new());
-            // The next one tells whether this is the last.
+            // Read ahead to find out whether this part is the last.
             if !data.is_empty() {
                 next = read_part(&mut file)?;
             }
@@ -70,7 +71,7 @@ fn read_part(file: &mut fs::File) -> io::Result<Bytes> {
     Ok(data.into())
 }
 
-/// All files below `dir`, in the order of names.
+/// Lists all files under `dir` recursively, sorted by name.
 fn files(dir: &Path, below: &str) -> io::Result<Vec<(String, PathBuf)>> {
     let mut found = Vec::new();
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
@@ -88,7 +89,7 @@ fn files(dir: &Path, below: &str) -> io::Result<Vec<(String, PathBuf)>> {
     Ok(found)
 }
 
-/// Waits for the answer at the end of a receiver's acknowledgements, as long as some come.
+/// Waits for the receiver's final reply. Times out if acknowledgements stop arriving.
 pub(crate) async fn await_done(mut acks: Acks, alive: impl Fn(u64)) -> Result<Bytes, TransportError> {
     loop {
         match tokio::time::timeout(RAFT_SNAPSHOT_STALL, acks.next()).await {

@@ -1,4 +1,4 @@
-//! Every way in which a transfer can be wrong: nothing of it is left.
+//! Tests that every kind of faulty transfer is detected and leaves no files behind.
 
 use std::fs;
 use std::path::Path;
@@ -35,7 +35,7 @@ async fn sent(from: &Path) -> Vec<SnapshotPart> {
     read_parts(begin(), SnapshotDir::Published(published)).map(Result::unwrap).collect().await
 }
 
-/// Takes `parts` in behind the first one; what is in the directory afterwards.
+/// Receives all parts except the first, and returns the names and lengths of the resulting files.
 async fn arrive(parts: Vec<SnapshotPart>) -> Result<Vec<(String, usize)>, ReceiveError> {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path().to_owned(), RealDisk::shared()).unwrap();
@@ -46,7 +46,7 @@ async fn arrive(parts: Vec<SnapshotPart>) -> Result<Vec<(String, usize)>, Receiv
         let length = |name: &str| fs::read(arrived.dir.path().join(name)).unwrap().len();
         list.map(|name| (name.to_owned(), length(name))).to_vec()
     });
-    // The writing thread gives the directory up after its last part.
+    // The writer thread releases the directory after its last part, so poll for the deletion.
     for _ in 0..200 {
         if fs::read_dir(dir.path()).unwrap().next().is_none() {
             return found;
@@ -85,7 +85,7 @@ async fn whatever_is_missing_changed_or_moved_is_noticed_and_leaves_nothing() {
             let mut parts = whole.clone();
             parts.swap(missing, missing + 1);
             let error = arrive(parts).await;
-            // Whole files may change places only if the checksum over all says so: it does not.
+            // The overall checksum depends on the order, so it also detects swapped files.
             error.expect_err("parts changed places");
         }
         let mut parts = whole.clone();

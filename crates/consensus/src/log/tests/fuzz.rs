@@ -1,4 +1,4 @@
-//! Whatever bytes stand in a segment, with sums that fit and without.
+//! Fuzzes the segment scan with damaged bytes, with both valid and invalid checksums.
 
 use bytes::Bytes;
 use hay_simulated_disk::{Choices, damage, each_seed};
@@ -33,7 +33,7 @@ fn segment(choices: &mut Choices) -> Vec<u8> {
     bytes
 }
 
-/// Makes right all sums of whatever may be a record.
+/// Recomputes the checksums of everything that looks like a record.
 fn mend(bytes: &mut [u8]) {
     for at in (0..bytes.len().saturating_sub(HEADER_BYTES)).step_by(ALIGN) {
         let record = &mut bytes[at..];
@@ -50,7 +50,7 @@ fn mend(bytes: &mut [u8]) {
     }
 }
 
-/// The entries follow one another, each is whole, and nothing is claimed that the file does not hold.
+/// Asserts that the scanned entries are consecutive, intact and within the file.
 fn holds(bytes: &[u8]) {
     let found = scan(bytes, MARK);
     let most = (bytes.len() as u64).next_multiple_of(ALIGN as u64).max(FIRST_RECORD);

@@ -1,4 +1,4 @@
-//! The log alone: random histories against a model, reopened and crashed in between.
+//! Tests of the log alone: random operations checked against a model, with restarts and crashes.
 
 mod fuzz;
 mod posing;
@@ -45,7 +45,7 @@ fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     }
 }
 
-/// What a log must hold.
+/// The expected contents of the log.
 #[derive(Debug, Default, Clone)]
 struct Model {
     entries: BTreeMap<u64, Entry>,
@@ -105,7 +105,7 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
             model.entries.retain(|index, _| *index > at);
             model.purged = Some(id);
         }
-        // A snapshot from elsewhere: the log jumps.
+        // Simulate a received snapshot, which purges past the end of the log.
         19 if random.random_bool(0.3) => {
             let id =
                 LogId::new(CommittedLeaderId::new(model.term, 1), model.next() + random.random_range(0..50));
@@ -155,7 +155,7 @@ async fn old_entries_are_read_from_disk_and_committed_is_remembered_without_a_sy
     log.log.stop();
 }
 
-/// The process dies after each possible number of changes to the disk; what was acknowledged must be there.
+/// Crashes after every possible number of disk operations. Acknowledged changes must survive.
 #[tokio::test]
 async fn a_crash_after_any_change_leaves_what_was_acknowledged() {
     for after in 0..120 {
@@ -169,7 +169,7 @@ async fn a_crash_after_any_change_leaves_what_was_acknowledged() {
         log.log.stop();
         let mut log = store(dir.path(), RealDisk::shared());
         check_crashed(&mut log, &history, after).await;
-        // It goes on.
+        // The log still accepts appends.
         let next = log.get_log_state().await.unwrap().last_log_id.map_or(0, |id| id.index + 1);
         log.blocking_append([entry(99, next, 10)]).await.unwrap();
         log.log.stop();
@@ -183,14 +183,14 @@ async fn a_crash_after_any_change_leaves_what_was_acknowledged() {
     }
 }
 
-/// What was done before the disk failed, and the one thing that failed.
+/// The two valid outcomes after a disk failure: without and with the failed step.
 struct History {
     done: Model,
-    /// The state if the failed step has happened all the same.
+    /// The state if the failed step took effect anyway.
     or: Model,
 }
 
-/// Appends, a truncation, a purge, a vote: stops at the first failure.
+/// Runs appends, a truncation, a purge and a vote. Stops at the first failure.
 async fn play(log: &mut LogStore) -> History {
     let mut done = Model { term: 1, ..Model::default() };
     for round in 0..ROUNDS {
@@ -205,7 +205,7 @@ async fn play(log: &mut LogStore) -> History {
 
 const ROUNDS: u64 = 12;
 
-/// What the log must hold after that round, and whether it succeeded.
+/// Runs one round. Returns the expected contents afterwards and the operation's result.
 async fn play_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, Result<(), StorageError>) {
     let mut next = done.clone();
     let result = match round {
@@ -249,7 +249,7 @@ async fn check_crashed(log: &mut LogStore, history: &History, after: i64) {
         let known = history.done.entries.get(&index).or(history.or.entries.get(&index));
         assert_eq!(Some(found), known, "after {after}");
     }
-    // A truncation may have happened or not; nothing else may take entries away.
+    // Only a truncation may remove entries, and it may or may not have happened.
     let kept = |model: &Model| model.entries.keys().filter(|i| **i >= first).count();
     let least = kept(&history.done).min(kept(&history.or));
     assert!(entries.len() >= least, "after {after}: {} entries of at least {least}", entries.len());
@@ -291,7 +291,7 @@ async fn a_failed_sync_is_never_tried_again() {
     log.blocking_append([entry(1, 0, 10)]).await.unwrap();
     failing.left.store(0, Ordering::SeqCst);
     log.blocking_append([entry(1, 1, 10)]).await.unwrap_err();
-    // The disk is well again, but what it holds is not known.
+    // The disk works again, but its contents are unknown.
     failing.left.store(i64::MAX, Ordering::SeqCst);
     let error = log.blocking_append([entry(1, 2, 10)]).await.unwrap_err();
     assert!(error.to_string().contains("failed before"), "{error}");
@@ -299,7 +299,7 @@ async fn a_failed_sync_is_never_tried_again() {
     log.log.stop();
 }
 
-/// What a sync failed for looks whole when it is read again, but no sync of the kernel's will ever write it.
+/// Data whose sync failed looks intact when read back, but no later sync writes it to disk.
 #[tokio::test]
 async fn a_tail_that_may_not_be_durable_is_written_again_at_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
@@ -322,12 +322,12 @@ async fn a_tail_that_may_not_be_durable_is_written_again_at_the_next_start() {
     assert!(events[again..].contains(&Event::Synced), "{events:?}");
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 3);
     log.log.stop();
-    // A start that can't make it durable is none.
+    // Opening fails if the tail cannot be made durable.
     let failing = Failing::syncs_after(1);
     assert!(open(log_config(dir.path()), FailingDisk::shared(&failing)).is_err());
 }
 
-/// The segment after the next is ordered long before it is needed: what went wrong then may be over.
+/// A segment is prepared long before it is needed, so a failure at that time may no longer apply.
 #[tokio::test]
 async fn a_disk_that_was_full_while_a_segment_was_prepared_does_not_end_the_log_later() {
     let dir = tempfile::tempdir().unwrap();
@@ -336,7 +336,8 @@ async fn a_disk_that_was_full_while_a_segment_was_prepared_does_not_end_the_log_
     while failing.zeroed() < 2 {
         tokio::task::yield_now().await;
     }
-    // The first fills a segment, the second goes into the one that is ready; then none more can be prepared.
+    // The first append fills a segment and the second uses the prepared one. Preparing the next one then
+    // fails.
     failing.zeros_left.store(0, Ordering::SeqCst);
     for index in 0..2 {
         log.blocking_append([entry(1, index, 1800)]).await.unwrap();

@@ -1,4 +1,4 @@
-//! Segments that are used again, with contents behind their records that pose as further ones.
+//! Tests reused segments whose leftover data contains forged records.
 
 use std::path::PathBuf;
 
@@ -6,26 +6,26 @@ use super::*;
 use crate::log::record::{ALIGN, HEADER_BYTES, Header};
 use crate::log::segment::{FIRST_RECORD, Name, parse_name};
 
-/// Where the first command of an entry begins, counted from its record: behind the header, a kind, a count and a length.
+/// Offset of an entry's first command in its record, after the header, kind, count and length.
 const COMMAND_AT: usize = HEADER_BYTES + 9;
 
-/// An entry that fills a segment with copies of one record, each where one may stand.
+/// An entry that fills a segment with copies of a forged record, each at a valid record offset.
 fn posing(index: u64, header: Header) -> Entry {
     let mut command = vec![0; COMMAND_AT.next_multiple_of(ALIGN) - COMMAND_AT];
     for _ in 0..23 {
         command.extend(header.encode());
-        // The data of an entry without commands, and padding.
+        // The data of a blank entry, plus padding.
         command.extend([0; ALIGN]);
     }
     let payload = EntryPayload::Normal(Batch::new(vec![command.into()]));
     Entry { payload, ..entry(1, index, 0) }
 }
 
-/// Somebody has stored them who guesses all that is not drawn at random.
+/// The forged records come from a client that can guess everything except random values.
 #[tokio::test]
 async fn contents_that_pose_as_records_are_taken_for_none() {
     for generation in 1..=8 {
-        // The next entry; and one that says that all before it was durable.
+        // Forge the next entry, and a header that claims that all earlier bytes were durable.
         for (index, synced) in [(7, 0), (0, u64::MAX)] {
             let header = Header {
                 mark: generation,
@@ -43,7 +43,7 @@ async fn contents_that_pose_as_records_are_taken_for_none() {
                 log.blocking_append([posing(index, header)]).await.unwrap();
             }
             log.purge(entry(1, 3, 0).log_id).await.unwrap();
-            // The last one begins a segment that was used before, and ends where the first of the copies stands.
+            // The last entry starts a reused segment and ends exactly at the first forged record.
             let kept = [entry(1, 4, 3), entry(1, 5, 1850), entry(1, 6, 3)];
             for one in &kept {
                 log.blocking_append([one.clone()]).await.unwrap();
@@ -57,7 +57,7 @@ async fn contents_that_pose_as_records_are_taken_for_none() {
     }
 }
 
-/// The segments in use.
+/// The generation and contents of each segment in use.
 fn segments(dir: &Path) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
     let paths = std::fs::read_dir(dir.join("log")).unwrap().map(|entry| entry.unwrap().path());
     let found = paths.filter_map(|path| match parse_name(Path::new(path.file_name().unwrap())) {
@@ -67,7 +67,7 @@ fn segments(dir: &Path) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
     found.collect()
 }
 
-/// Makes of them what a program has left that knew no salts.
+/// Rewrites the segments in format 1, which has no salt.
 fn take_salts(dir: &Path) {
     for (path, (generation, mut bytes)) in segments(dir) {
         let salt = u64::from_le_bytes(*bytes[44..].first_chunk().unwrap());
@@ -92,7 +92,7 @@ fn take_salts(dir: &Path) {
 async fn a_log_without_salts_is_read_and_goes_on_in_segments_that_have_some() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = store(dir.path(), RealDisk::shared());
-    // Three of them fill a segment.
+    // Three of these entries fill a segment.
     let mut all: Vec<Entry> = (0..5).map(|index| entry(1, index, 500)).collect();
     log.blocking_append(all.clone()).await.unwrap();
     log.log.stop();
@@ -110,14 +110,15 @@ async fn a_log_without_salts_is_read_and_goes_on_in_segments_that_have_some() {
             assert_eq!(old[&path].1, bytes, "there is room for another record, and none is added");
             kept += 1;
         } else {
-            // Where a program that knows no salts looks for it, it finds a newer version, and no damage.
+            // The first checksum is where format 1 has it, so an older release reports a newer format instead
+            // of corruption.
             assert_eq!((bytes[8], &bytes[40..44]), (2, &crc32c::crc32c(&bytes[..40]).to_le_bytes()[..]));
             new += 1;
         }
     }
     assert!(kept == 2 && new > 0, "{kept} old, {new} new");
 
-    // What is cut in an old one goes on in a new one, too.
+    // After a truncation within an old segment, appends also go to a new one.
     let mut log = store(dir.path(), RealDisk::shared());
     assert_eq!(log.try_get_log_entries(..).await.unwrap(), all);
     log.truncate(all[3].log_id).await.unwrap();

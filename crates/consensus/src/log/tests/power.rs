@@ -1,5 +1,5 @@
-//! The power fails before every change of the disk, and any part of what was not synced survives; again while the next start puts
-//! right what that has left.
+//! Simulates a power failure before every disk operation, with arbitrary unsynced data surviving, and again
+//! during the recovery that follows.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,16 @@ use hay_simulated_disk::{Choices, Image, SimulatedDisk, explore};
 
 use super::*;
 
-/// So many different parts at most survive each failure.
+/// Maximum combinations of surviving data explored for each power failure.
 const SURVIVORS: usize = 64;
-/// … and each that comes while the log is opened.
+/// The same limit for a power failure during recovery.
 const SURVIVORS_OF_A_START: usize = 8;
 
-/// What is there of a round that was cut short.
+/// How much of an interrupted round survived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Left {
     Nothing,
-    /// The first of several entries.
+    /// Only some of its entries.
     Part,
     All,
 }
@@ -32,8 +32,8 @@ fn run<T>(disk: &SimulatedDisk, work: impl AsyncFnOnce(&mut LogStore) -> T) -> T
     runtime.block_on(async { work(&mut store(Path::new("/d"), disk.start())).await })
 }
 
-/// A start on this finds what it must, wherever the power fails meanwhile. It goes on, and loses nothing when the power fails once
-/// more.
+/// Checks that recovery from `image` yields valid contents, even if the power fails during recovery. The log
+/// must then accept an append and survive another power failure.
 fn judge(image: Image, history: &History, round: u64) -> Left {
     let disk = SimulatedDisk::with(image, Choices::first());
     disk.record();
@@ -57,7 +57,8 @@ fn judge(image: Image, history: &History, round: u64) -> Left {
         let entries = log.try_get_log_entries(..).await.unwrap();
         assert_eq!(entries.split_last(), Some((&last, &before[..])), "round {round}");
     });
-    // What a power failure can leave between two syncs it can also leave right before the second.
+    // Any state that a power failure can leave between two syncs is also possible just before the second, so
+    // only those moments are tested.
     for moment in start.iter().filter(|moment| moment.before.syncs()) {
         explore(SURVIVORS_OF_A_START, |choices| {
             let disk = SimulatedDisk::with(moment.image.after_power_loss(choices), Choices::first());
@@ -97,7 +98,7 @@ fn whatever_survives_a_power_failure_the_log_holds_what_was_acknowledged() {
         }
     }
     println!("{cuts} failures: {cut_short:?}");
-    // Otherwise it would show nothing: each round is found undone and done, and each append in part.
+    // Coverage check: each round must have been seen both lost and complete, and each append also partial.
     for round in 0..ROUNDS {
         let wanted = match round {
             5 | 8 | 9 => vec![Left::Nothing, Left::All],

@@ -1,4 +1,4 @@
-//! One member is left of several for good.
+//! Tests of forced recovery with one surviving member.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::super::{Journal, config, copy_dir};
 use super::{Cluster, eventually, fast_dir};
 use crate::{GoingOn, Group, GroupConfig, StartError, Survivor, go_on_alone};
 
-/// With the command `go on`, or only looked at.
+/// Runs the recovery with the command `go on`, or as a dry run if `is_meant` is false.
 async fn alone(dir: &Path, disk: &SharedDisk, is_meant: bool) -> Result<Survivor, StartError> {
     let random = SeededRandom::shared(77);
     let going_on =
@@ -46,7 +46,7 @@ async fn the_last_of_three_goes_on_alone_and_others_join_it() {
     cluster.write_among(&[0], "alone").await;
     assert_eq!(cluster.has(0), ["a", "b", "go on", "alone"]);
     assert_eq!(cluster.group(0).status().members.len(), 1);
-    // One of the others comes back after all.
+    // A former member returns unexpectedly.
     cluster.start(1).await;
     let says_why = || {
         let problems = cluster.group(1).status().members.into_iter().filter_map(|member| member.problem);
@@ -55,7 +55,7 @@ async fn the_last_of_three_goes_on_alone_and_others_join_it() {
     eventually("it is told why it is refused", says_why).await;
     cluster.write_among(&[0], "undisturbed").await;
     assert!(!cluster.has(1).contains(&"alone".to_owned()));
-    // With nothing it is welcome.
+    // With an empty directory, it can join.
     cluster.wipe(1).await;
     cluster.start(1).await;
     cluster.agree(&[0, 1]).await;
@@ -68,7 +68,8 @@ async fn the_last_of_three_goes_on_alone_and_others_join_it() {
     cluster.end().await;
 }
 
-/// Cut off after every change of the disk in turn, it is done by doing it again, and is never alone in the formation of the others.
+/// Interrupts the recovery after each disk operation in turn. Running it again must complete it, and the
+/// member must never be alone while it has the old formation id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_way_to_be_alone_that_was_cut_off_is_gone_again() {
     let mut cluster = Cluster::formed(3, 41).await;

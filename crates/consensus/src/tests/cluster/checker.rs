@@ -1,26 +1,26 @@
-//! Whether a history of appends and reads of one log is linearizable. Commands are unique, so the order is known from the
-//! log itself, and what remains is to compare it with the order in which things were seen to happen.
+//! Checks that a history of appends and reads on one log is linearizable. Commands are unique, so the log
+//! gives their order, and the checker only compares it with the observed real-time order.
 
-/// Something a client did; times in any unit that grows.
+/// One client operation. Times may be in any monotonic unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) began: u64,
-    /// `None`: whether it happened is not known.
+    /// `None` if the outcome is unknown.
     pub(super) ended: Option<u64>,
     pub(super) what: What,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
-    /// Appended the command, and was told its index.
+    /// An append of this command, with the index returned to the client, if any.
     Append(String, Option<usize>),
-    /// Was told that the command was not taken, for certain.
+    /// An append of this command that was definitely rejected.
     Refused(String),
-    /// Read so many commands.
+    /// A read that saw this many commands.
     Read(usize),
 }
 
-/// The first contradiction.
+/// Returns the first violation as an error.
 pub(super) fn check(log: &[String], history: &[Seen]) -> Result<(), String> {
     let mut at = std::collections::HashMap::new();
     for (index, command) in log.iter().enumerate() {
@@ -28,7 +28,8 @@ pub(super) fn check(log: &[String], history: &[Seen]) -> Result<(), String> {
             return Err(format!("{command} was applied twice, at {before} and {index}"));
         }
     }
-    // Each event takes place between `began` and `ended`; what it must not precede is what ended before it began.
+    // Each operation takes effect between `began` and `ended`, so it must follow every operation that ended
+    // before it began.
     let mut events = Vec::new();
     for seen in history {
         let (lowest, highest) = match &seen.what {
@@ -38,7 +39,7 @@ pub(super) fn check(log: &[String], history: &[Seen]) -> Result<(), String> {
                 }
                 (None, Some(_)) => return Err(format!("{command} was acknowledged and is lost")),
                 (None, None) => continue,
-                // An append at i makes the log i + 1 long.
+                // After an append at index i, the log has length i + 1.
                 (Some(index), _) => (index + 1, index + 1),
             },
             What::Refused(command) => match at.get(command) {

@@ -1,4 +1,4 @@
-//! Disks that hang or are full, and kills in the middle of what is written.
+//! Tests with hung or full disks, and with members killed during a write.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ fn eager(config: GroupConfig) -> GroupConfig {
     GroupConfig { snapshot_every_entries: 4, ..config }
 }
 
-/// A group of three whose last member has been away until the others have purged what it lacks.
+/// A group of three in which one stopped member is missing entries that the others have purged. Also returns
+/// that member's index.
 async fn one_that_needs_a_snapshot(seed: u64) -> (Cluster, usize) {
     let mut cluster = Cluster::new(3, seed);
     cluster.change = eager;
@@ -36,7 +37,7 @@ async fn one_that_needs_a_snapshot(seed: u64) -> (Cluster, usize) {
     (cluster, late)
 }
 
-/// What the snapshot holds is still to be had from the log until the snapshot has its name.
+/// The log must not be purged until the received snapshot has been published.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_killed_while_it_keeps_a_received_snapshot_starts_again() {
     for (seed, part) in [(1, "building/meta"), (2, "snapshots/snap-")] {
@@ -46,7 +47,7 @@ async fn one_killed_while_it_keeps_a_received_snapshot_starts_again() {
         cluster.start(late).await;
         let keeps = || cluster.board.snapshots_sent() > before && cluster.places[late].disk.holds_any();
         eventually("it keeps a snapshot", || keeps().then_some(())).await;
-        // Whatever does not wait for the snapshot has happened by then.
+        // Give any work that does not wait for the snapshot time to finish.
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.kill(late).await;
         cluster.places[late].hold = None;
@@ -71,13 +72,13 @@ async fn a_leader_whose_disk_hangs_leads_no_more_and_another_serves() {
     cluster.write_among(&others, "meanwhile").await;
     assert!(cluster.places[old].disk.holds_any() && no_longer().is_some());
     cluster.places[old].disk.let_go();
-    // What it had in flight may be taken or not; nobody was told that it was.
+    // The write in flight was never acknowledged, so it may or may not be committed.
     let _ = stuck.await.unwrap();
     cluster.write_among(&all, "after").await;
     cluster.agree(&all).await;
     let mut has = cluster.has(old);
     has.retain(|command| command != "stuck");
-    // A write of unknown outcome was repeated.
+    // A write with an unknown outcome may have been retried.
     has.dedup();
     assert_eq!(has, ["before", "meanwhile", "after"]);
     cluster.end().await;
@@ -90,7 +91,7 @@ async fn the_only_voter_leads_on_while_its_disk_hangs() {
     let slow = cluster.group(0);
     let slow = tokio::spawn(async move { slow.propose(Bytes::from_static(b"slow")).await });
     eventually("it waits", || cluster.places[0].disk.holds_any().then_some(())).await;
-    // One of several would lead no more by then.
+    // A leader of a larger group would have stopped serving by now.
     tokio::time::sleep(cluster.config(0).heartbeat * 6).await;
     assert!(cluster.group(0).leading().borrow().is_some());
     cluster.places[0].disk.let_go();
@@ -125,7 +126,7 @@ async fn one_whose_disk_is_full_waits_with_its_vote_and_goes_on() {
     let leader = cluster.leader().await;
     let (full, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.places[full].disk.fill(true);
-    // Now its vote is needed.
+    // The next election needs the vote of the member with the full disk.
     cluster.kill(leader).await;
     eventually("it waits for room", || cluster.group(full).status().full.then_some(())).await;
     cluster.places[full].disk.fill(false);
@@ -154,7 +155,7 @@ async fn a_received_snapshot_waits_for_room() {
     cluster.end().await;
 }
 
-/// The library's queue has no bound, and a leader sends again and again what is not answered.
+/// openraft's queue is unbounded, and a leader keeps resending unanswered entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_whose_disk_hangs_takes_in_no_more_than_it_can_hold() {
     let cluster = Cluster::formed(3, 8).await;
@@ -170,7 +171,7 @@ async fn one_whose_disk_hangs_takes_in_no_more_than_it_can_hold() {
         let now = metrics.borrow();
         (now.vote, now.last_applied.unwrap())
     };
-    // So far behind its log that nothing of it is ever taken.
+    // These indexes are far past the end of its log, so the entry is never accepted.
     let far = |more| LogId::new(last.leader_id, last.index + more);
     let request = AppendEntriesRequest {
         vote,
@@ -192,7 +193,7 @@ async fn one_whose_disk_hangs_takes_in_no_more_than_it_can_hold() {
     };
     let sent: Vec<_> = (0..RAFT_APPENDS_WAITING_MAX + 1).map(|_| send()).collect();
     eventually("one is refused", || sent.iter().any(|call| call.is_finished()).then_some(())).await;
-    // Their senders go away; what they sent still lies there.
+    // Cancel the senders. Their messages stay queued.
     for call in sent {
         call.abort();
         let _ = call.await;

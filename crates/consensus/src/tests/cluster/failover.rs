@@ -1,4 +1,4 @@
-//! Leaders that die or are cut off.
+//! Tests with leaders that crash or are partitioned.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,7 +29,7 @@ async fn when_the_leader_is_killed_another_goes_on_with_all_that_was_acknowledge
         cluster.start(leader).await;
     }
     cluster.agree(&all).await;
-    // Retries of an unknown outcome may stand twice; nothing else may differ.
+    // A write retried after an unknown outcome may appear twice. Nothing else may differ.
     let mut has = cluster.has(0);
     has.dedup();
     assert_eq!(has, expected);
@@ -72,7 +72,7 @@ async fn a_leader_without_a_majority_commits_nothing_and_serves_no_read() {
         let written = tokio::spawn(async move { written.propose(Bytes::from_static(b"minority")).await });
         let read = tokio::spawn(async move { read.read_barrier().await });
         cluster.write_among(&others, "majority").await;
-        // Whoever asks the old one now must not be told the state from before.
+        // The old leader must not serve a stale read.
         let late = cluster.group(old).read_barrier().await;
         assert!(late.is_err(), "seed {seed}: a read without a majority");
         eventually("the old leader stops leading", || {
@@ -81,7 +81,7 @@ async fn a_leader_without_a_majority_commits_nothing_and_serves_no_read() {
         .await;
         assert!(!cluster.has(old).contains(&"majority".to_owned()), "seed {seed}");
         cluster.board.mend();
-        // The one that was on its way may have been given up, or be answered after the mending; it was not taken alone.
+        // The write in flight may time out or be answered after the partition heals, but it must not succeed.
         let written = written.await.unwrap();
         assert!(written.is_err(), "seed {seed}: {written:?}");
         let _ = read.await.unwrap();
@@ -111,7 +111,7 @@ async fn all_killed_at_once_come_back_with_everything() {
     cluster.end().await;
 }
 
-/// A group of three that all have ten commands.
+/// A group of three in which every member has applied ten commands.
 async fn with_ten(seed: u64) -> Cluster {
     let cluster = Cluster::formed(3, seed).await;
     for n in 0..10 {
@@ -121,22 +121,23 @@ async fn with_ten(seed: u64) -> Cluster {
     cluster
 }
 
-/// Writes one more, and looks whether all have everything.
+/// Writes one more command and asserts that every member has all of them.
 async fn has_all(cluster: &Cluster) {
     cluster.write_among(&[0, 1, 2], "10").await;
     cluster.agree(&[0, 1, 2]).await;
     let mut has = cluster.has(0);
-    // A write of unknown outcome was repeated.
+    // A write with an unknown outcome may have been retried.
     has.dedup();
     assert_eq!(has, (0..=10).map(|n| n.to_string()).collect::<Vec<_>>());
 }
 
-/// In its old term it would give the ids of what it has lost to other entries, and the others would take those for what they have.
+/// If it resumed its old term, it would reuse the ids of its lost entries, and the followers would mistake
+/// the new entries for ones they already have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_with_less_log_does_not_lead_on() {
     let mut cluster = with_ten(6).await;
     let leader = cluster.leader().await;
-    // It goes last, so that nobody else is elected.
+    // Kill the leader last, so that no other member is elected.
     for n in [leader + 1, leader + 2, leader] {
         cluster.kill(n % 3).await;
     }
@@ -191,7 +192,7 @@ async fn waiting_reads_share_confirmations() {
     for read in futures::future::join_all(reads).await {
         read.unwrap().unwrap();
     }
-    // Nothing else of it can be seen from outside: that it is quick is not asserted.
+    // Sharing is not otherwise observable from outside, and latency is not asserted.
     let done = tokio::time::timeout(Duration::from_secs(20), leader.read_barrier()).await;
     done.unwrap().unwrap();
     cluster.end().await;

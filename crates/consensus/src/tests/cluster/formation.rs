@@ -1,4 +1,4 @@
-//! How groups come to be: at most one ever does, whoever starts when and is lost on the way.
+//! Bootstrap tests: at most one group forms, regardless of start order and lost members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +14,15 @@ use crate::switchboard::Weather;
 use crate::transport::{CallKind, Envelope};
 use crate::{Group, GroupConfig, ProposeError, Refusal};
 
-/// Formations that members have a log of.
+/// The formation ids of the running members that have a log.
 fn formed(cluster: &Cluster) -> BTreeSet<String> {
     let groups = cluster.running().into_iter().map(|n| cluster.group(n));
     let taken_part = groups.filter(|group| !group.inner.receiver.formed.pristine());
     taken_part.filter_map(|group| group.status().formation.map(|id| id.to_string())).collect()
 }
 
-/// One race: all start in some order, are killed and come back in the middle, some with nothing.
+/// One bootstrap race. Members start in random order, and are killed and restarted midway, some with an empty
+/// directory.
 async fn race(seed: u64) {
     let mut cluster = Cluster::new(3, seed);
     cluster.change = hasty;
@@ -32,7 +33,7 @@ async fn race(seed: u64) {
         .weather(Weather { delay_max: Duration::from_millis(u64::from(below(40))), ..Weather::default() });
     let mut ever = BTreeSet::new();
     let mut acknowledged = BTreeSet::new();
-    // One is lost at most: a majority that lost everything is no fault that a group survives.
+    // Wipe at most one member, because no group survives the loss of a quorum's data.
     let mut may_wipe = true;
     for step in 0..12 {
         let n = below(3) as usize;
@@ -72,7 +73,8 @@ async fn race(seed: u64) {
     cluster.write_among(&[0, 1, 2], "the end").await;
     ever.extend(formed(&cluster));
     assert_eq!(formed(&cluster).len(), 1, "seed {seed}");
-    // A formation that only a lost member ever had may have been there; what was acknowledged is in the one that stays.
+    // A formation known only to the wiped member may have existed, but all acknowledged writes must be in the
+    // surviving one.
     if !acknowledged.is_empty() {
         let has: BTreeSet<String> = cluster.has(leader).into_iter().collect();
         assert!(acknowledged.is_subset(&has), "seed {seed}: {acknowledged:?} of {has:?}");
@@ -135,7 +137,7 @@ async fn a_wiped_member_comes_back_under_a_new_id_as_a_learner() {
     assert_eq!(members.len(), 4, "{members:?}");
     let voter = |id| members.iter().find(|m| m.id == id).map(|m| m.voter);
     assert_eq!((voter(old), voter(new)), (Some(true), Some(false)));
-    // What is sent to the one that was there is refused, and said.
+    // Messages for the old id are rejected, and the status shows why.
     eventually("the old one is missed", || {
         let members = cluster.group(leader).status().members;
         members
@@ -156,7 +158,7 @@ async fn a_wiped_member_comes_back_under_a_new_id_as_a_learner() {
     let members = group.status().members;
     assert_eq!(members.len(), 3);
     assert!(members.iter().all(|m| m.voter && m.id != old));
-    // It counts now: with it and one more there is a majority.
+    // The new member now counts towards the quorum.
     let third = (0..3).find(|n| *n != leader && *n != lost).unwrap();
     cluster.kill(third).await;
     cluster.write_among(&[leader, lost], "after").await;
@@ -165,12 +167,13 @@ async fn a_wiped_member_comes_back_under_a_new_id_as_a_learner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_groups_never_mix() {
-    // Two groups of one cluster and one name, each formed on its own; then one's member is given the other's peers.
+    // Two independently bootstrapped groups with the same cluster and name. One member is then pointed at the
+    // other group.
     let mut ours = Cluster::formed(3, 3).await;
     ours.write_among(&[0, 1, 2], "ours").await;
     let theirs = Cluster::formed(3, 4).await;
     theirs.write_among(&[0, 1, 2], "theirs").await;
-    // Every address of ours is answered by theirs, but for one member.
+    // Members of `theirs` take over all addresses of `ours` except one.
     for n in [1, 2] {
         ours.kill(n).await;
         ours.board.plug(&ours.places[n].address, theirs.group(n));
@@ -236,7 +239,7 @@ async fn peers_of_different_groups_are_joined_to_neither() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_of_one_grows_and_an_older_directory_too() {
     let mut cluster = Cluster::new(1, 6);
-    // As a program that knew one member only made it.
+    // Create the directory as a release that supported only one member did.
     let old = GroupConfig { peers: Vec::new(), address: String::new(), ..cluster.config(0) };
     let old = GroupConfig { member: Some(hay_common::ids::MemberId(1)), ..old };
     let group =
@@ -254,7 +257,8 @@ async fn a_group_of_one_grows_and_an_older_directory_too() {
     cluster.end().await;
 }
 
-/// As two filers on which one backup was restored: the first has begun a group, and the other has given up.
+/// Two members with the same state, like two filers restored from one backup. The first has started a group,
+/// and the second has given up.
 async fn given_one_state(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(2, seed);
     for n in 0..2 {
@@ -283,14 +287,14 @@ async fn given_one_state(seed: u64) -> Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_that_were_given_one_state_only_one_begins_a_group() {
     let mut cluster = given_one_state(9).await;
-    // Nor will it when the first one is away: it looks no more.
+    // It no longer polls, so it does not start a group while the first member is down.
     cluster.kill(0).await;
     let refused = cluster.group(1).propose(Bytes::from_static(b"lost")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NotLeader { leader: None, .. }), "{refused}");
     cluster.start(0).await;
     cluster.write_among(&[0], "newer").await;
     assert_eq!(cluster.group(1).status().formation, None);
-    // With nothing it is welcome.
+    // With an empty directory, it can join.
     cluster.wipe(1).await;
     cluster.start(1).await;
     cluster.agree(&[0, 1]).await;
@@ -302,7 +306,7 @@ async fn of_two_that_were_given_one_state_only_one_begins_a_group() {
 async fn one_that_met_another_group_begins_none_at_later_starts_until_it_is_chosen() {
     let mut cluster = given_one_state(10).await;
     cluster.kill(0).await;
-    // Twice: what it knows does not go with the start that reads it.
+    // Restart twice, to check that reading the `hindrance` file does not clear it.
     for _ in 0..2 {
         cluster.kill(1).await;
         cluster.start(1).await;
@@ -312,7 +316,7 @@ async fn one_that_met_another_group_begins_none_at_later_starts_until_it_is_chos
         .await;
         assert_eq!(cluster.group(1).status().formation, None);
     }
-    // As it says: once with itself as its only peer, and then as before.
+    // Follow the message's advice: start once with itself as the only peer, then with the full list.
     cluster.kill(1).await;
     cluster.change = |config| GroupConfig { peers: vec![config.address.clone()], ..config };
     cluster.start(1).await;
@@ -345,7 +349,7 @@ fn promise(cluster: &Cluster, to: usize, id: u128, list: &[&str]) -> Envelope {
     }
 }
 
-/// Members 0 and 1 might form one group with the last, and two others another.
+/// Otherwise member 2 could complete one group with members 0 and 1, and another with two other servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_promises_itself_only_to_its_own_list() {
     let mut cluster = Cluster::new(3, 7);
@@ -377,7 +381,7 @@ async fn a_promise_whose_asker_went_away_is_written_before_the_next() {
     first.abort();
     let _ = first.await;
     let second = ask(2);
-    // Time enough for it to be written beside the first.
+    // Allow enough time for a second, concurrent write to start.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let written = disk.holding();
     disk.let_go();
@@ -452,7 +456,7 @@ mod decisions {
             let earlier = hindered(address, said.clone());
             assert!(matches!(earlier, Some(Hindrance::Earlier(_))), "{address}: {said:?}: {earlier:?}");
         }
-        // The other one may have looked before this one was there.
+        // The other member may have polled before this one started.
         let first = |said| hindrance("a:1", &peers(said), false);
         assert_eq!(first([None, new(2)]), None);
         let asking = first([None, restored()]);

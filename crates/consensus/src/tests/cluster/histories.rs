@@ -1,4 +1,5 @@
-//! Random histories: clients write and read while members are killed, cut off and slow.
+//! Randomized linearizability tests. Clients write and read while members are killed, partitioned and
+//! delayed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use crate::switchboard::Weather;
 use crate::tests::Journal;
 use crate::{Group, ProposeError};
 
-/// What the clients share. Times are ticks of one counter: only their order counts.
+/// State shared by the clients. Times come from one counter, so only their order is meaningful.
 #[derive(Default)]
 struct Stage {
     clock: AtomicU64,
@@ -71,7 +72,7 @@ async fn client(stage: Arc<Stage>, name: u32, seed: u64) {
     }
 }
 
-/// One fault, or one mending.
+/// Injects one fault, or heals the network.
 async fn disturb(cluster: &mut Cluster, stage: &Stage, random: &dyn Random) {
     let n = random.u32() as usize % cluster.places.len();
     match random.u32() % 8 {
@@ -141,7 +142,7 @@ async fn run(seed: u64, faults: usize) -> usize {
     .await;
     cluster.agree(&[0, 1, 2]).await;
     let mut log = cluster.has(0);
-    // Its writer may have had to repeat it.
+    // The final write may have been retried, so cut the log at its first occurrence.
     log.truncate(log.iter().position(|command| command == "the end").unwrap());
     let history = stage.history.lock().clone();
     check(&log, &history).unwrap_or_else(|why| panic!("seed {seed}: {why}"));

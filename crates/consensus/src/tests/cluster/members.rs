@@ -1,4 +1,4 @@
-//! Members come and go.
+//! Tests of membership changes.
 
 use hay_common::ids::MemberId;
 
@@ -16,7 +16,7 @@ async fn members_are_added_promoted_and_removed_while_it_goes_on() {
         let id = cluster.group(n).member();
         eventually("it has caught up", || (cluster.has(n) == cluster.has(0)).then_some(())).await;
         let leader = cluster.group(0);
-        // Its lag is known once it has answered.
+        // Its lag is unknown until it has answered.
         while let Err(error) = leader.promote(id).await {
             assert!(matches!(error, MembersError::Behind { .. }), "{error}");
             tokio::task::yield_now().await;
@@ -25,7 +25,7 @@ async fn members_are_added_promoted_and_removed_while_it_goes_on() {
         cluster.write_among(&[0], &format!("with {n}")).await;
     }
     assert!(cluster.group(0).status().members.iter().all(|m| m.voter));
-    // The leader itself goes; the others have one of their own.
+    // Remove the leader. The others elect a new one.
     let id = cluster.group(0).member();
     cluster.group(0).remove_member(id).await.unwrap();
     cluster.write_among(&[1, 2], "without").await;
@@ -48,12 +48,12 @@ async fn what_would_stop_the_group_is_refused() {
     assert!(matches!(error, MembersError::Address(_)), "{error}");
     let error = cluster.group(others[0]).remove_member(group.member()).await.unwrap_err();
     assert!(matches!(error, MembersError::NotLeader { leader: Some(_), .. }), "{error}");
-    // Nobody answers for it: it never catches up.
+    // No server is at this address, so the learner never catches up.
     group.add_learner(MemberId(77), "void:1").await.unwrap();
     let error = group.promote(MemberId(77)).await.unwrap_err();
     assert!(matches!(error, MembersError::Behind { .. }), "{error}");
     group.remove_member(MemberId(77)).await.unwrap();
-    // One is dead: without another living one there would be no majority.
+    // With one member dead, removing a live one would leave no quorum.
     cluster.kill(others[0]).await;
     let living = cluster.group(others[1]).member();
     let refused = eventually_refused(&cluster, leader, living).await;
@@ -67,7 +67,8 @@ async fn what_would_stop_the_group_is_refused() {
     alone.end().await;
 }
 
-/// The dead one counts as reached for a little while yet; its contact is aged instead of waiting.
+/// Tries to remove `living`. A dead member counts as reachable for a short time, so its contact is cleared
+/// instead of waiting.
 async fn eventually_refused(cluster: &Cluster, leader: usize, living: MemberId) -> MembersError {
     let group = cluster.group(leader);
     let dead: Vec<u64> = {

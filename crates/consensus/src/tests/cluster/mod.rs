@@ -1,8 +1,9 @@
-//! Groups of several members over the network within the process. Faults come from a seed, which is printed.
+//! Test harness for multi-member groups on the in-process network. Faults are driven by a seed, which is
+//! printed.
 //!
-//! What is assumed: members stop and come back with what they had synced, or with nothing; ways between them are cut, in
-//! one direction too; messages are late, lost, repeated, out of order; disks hang and fill up. They don't lie; that is what
-//! `crash` is about.
+//! Fault model: members stop and return with their synced data or with an empty directory. Links are cut in
+//! one or both directions. Messages are delayed, lost, duplicated and reordered. Disks hang and fill up.
+//! Corrupt disk contents are covered by `crash`.
 
 mod alone;
 mod checker;
@@ -31,14 +32,14 @@ use crate::log::{self, LogConfig, LogStore};
 use crate::switchboard::Switchboard;
 use crate::{Group, GroupConfig, GroupDeps, StartError};
 
-/// A member's place, whether one runs there or not.
+/// A slot for one member, which may or may not be running.
 pub(super) struct Place {
     pub(super) address: String,
     pub(super) group: Option<Group>,
     pub(super) journal: Journal,
-    /// Of the one that runs there, or ran there last.
+    /// The disk of the current or most recent run.
     pub(super) disk: Arc<Failing>,
-    /// The next one's disk holds changes of files with this in their path.
+    /// On the next start, the disk blocks changes to files whose path contains this string.
     pub(super) hold: Option<&'static str>,
 }
 
@@ -49,7 +50,7 @@ impl Place {
     }
 }
 
-/// Members on one switchboard.
+/// A set of members connected by one `Switchboard`.
 pub(super) struct Cluster {
     dir: TempDir,
     pub(super) board: Switchboard,
@@ -59,31 +60,33 @@ pub(super) struct Cluster {
     pub(super) change: fn(GroupConfig) -> GroupConfig,
 }
 
-/// Where syncs cost nothing, if there is such a place with room for all of them: these tests are about messages.
+/// A temporary directory in memory, if there is enough space. These tests are about messages, so syncs should
+/// be free.
 pub(super) fn fast_dir() -> TempDir {
     let shm = Path::new("/dev/shm");
-    // Containers often have 64 MiB there.
+    // Containers often have only 64 MiB in `/dev/shm`.
     let has_room = RealDisk.space(shm).is_ok_and(|space| space.free > 1 << 30);
     if has_room { tempfile::tempdir_in(shm).unwrap() } else { tempfile::tempdir().unwrap() }
 }
 
-/// For faults that come faster than others are elected otherwise, and tests that trust no leader from one call to the next: on a busy
-/// machine such a group elects another whenever it was held up.
+/// Shortens the heartbeat, so that elections keep up with frequent faults. Only for tests that tolerate a
+/// leader change at any time, because on a busy machine any stall causes an election.
 pub(super) fn hasty(config: GroupConfig) -> GroupConfig {
     GroupConfig { heartbeat: Duration::from_millis(50), ..config }
 }
 
 impl Cluster {
-    /// Whether a member's log no longer has its entries up to `index`: a snapshot alone does not say so, as what is on its
-    /// way to another member is kept until it has arrived or failed.
+    /// Whether member `n` has purged its log past `index`. A snapshot does not imply this, because entries in
+    /// flight to another member are kept until the call ends.
     pub(super) fn has_purged(&self, n: usize, index: u64) -> bool {
         let metrics = self.group(n).inner.raft.metrics();
         let purged = metrics.borrow().purged;
         purged.is_some_and(|at| at.index > index)
     }
 
-    /// Has members purge their logs beyond `index`, whoever lacks them. A snapshot is due when an entry comes: if one was being made when the last of them
-    /// came, nothing begins the next.
+    /// Makes `members` purge their logs past `index`, even if other members need those entries. Snapshots are
+    /// requested explicitly: openraft only starts one when an entry arrives, and skips it if another is in
+    /// progress.
     pub(super) async fn purge(&self, members: &[usize], index: u64) {
         let all = async {
             while !members.iter().all(|n| self.has_purged(*n, index)) {
@@ -97,7 +100,7 @@ impl Cluster {
         tokio::time::timeout(PATIENCE, all).await.expect("the log is never purged");
     }
 
-    /// Places for `count` members; none runs.
+    /// Creates slots for `count` members without starting them.
     pub(super) fn new(count: usize, seed: u64) -> Self {
         let random = SeededRandom::shared(seed);
         let peers: Vec<String> = (0..count).map(|n| format!("m{n}:1")).collect();
@@ -111,7 +114,7 @@ impl Cluster {
         }
     }
 
-    /// A group of `count` members that has a leader.
+    /// Starts a group of `count` members and waits for a leader.
     pub(super) async fn formed(count: usize, seed: u64) -> Self {
         let mut cluster = Self::new(count, seed);
         for n in 0..count {
@@ -121,7 +124,7 @@ impl Cluster {
         cluster
     }
 
-    /// One more place, not in the static list.
+    /// Adds a slot that is not in the peer list.
     pub(super) fn add_place(&mut self) -> usize {
         let address = format!("m{}:1", self.places.len());
         self.places.push(Place::at(&address));
@@ -162,7 +165,7 @@ impl Cluster {
         self.try_start(n).await.unwrap();
     }
 
-    /// As `kill -9`: nothing leaves it any more, and nothing more reaches its disk.
+    /// Simulates `kill -9`: disconnects the member and stops its disk writes.
     pub(super) async fn kill(&mut self, n: usize) {
         let Some(group) = self.places[n].group.take() else { return };
         self.board.unplug(&self.places[n].address);
@@ -170,7 +173,7 @@ impl Cluster {
         group.crash().await;
     }
 
-    /// Kills it and loses its directory.
+    /// Kills the member and deletes its directory.
     pub(super) async fn wipe(&mut self, n: usize) {
         self.kill(n).await;
         let dir = self.dir.path().join(n.to_string());
@@ -179,7 +182,7 @@ impl Cluster {
         }
     }
 
-    /// As a disk that loses what it had called durable: the last `count` entries are gone from one that does not run.
+    /// Removes the last `count` entries of a stopped member, like a disk that loses synced data.
     pub(super) async fn forget(&self, n: usize, count: u64) {
         let GroupConfig { dir, cluster, name, segment_bytes, durability, .. } = self.config(n);
         let (dir, random) = (dir.join("log"), self.random.clone());
@@ -201,7 +204,7 @@ impl Cluster {
         (0..self.places.len()).filter(|n| self.places[*n].group.is_some()).collect()
     }
 
-    /// A member that leads and is heard; waits for one.
+    /// Waits for a leader that is ready to serve, and returns its index.
     pub(super) async fn leader(&self) -> usize {
         self.leader_among(&self.running()).await
     }
@@ -216,7 +219,7 @@ impl Cluster {
         .await
     }
 
-    /// Writes through whoever leads among them, again and again until it is acknowledged.
+    /// Writes through the leader in `among`, retrying until the write is acknowledged.
     pub(super) async fn write_among(&self, among: &[usize], command: &str) {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -228,7 +231,7 @@ impl Cluster {
         }
     }
 
-    /// What whoever leads among them has, once a majority has confirmed that it leads: asked again and again until it has.
+    /// Does a linearizable read on the leader in `among`, retrying until it succeeds.
     pub(super) async fn read_among(&self, among: &[usize]) -> Vec<String> {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -240,13 +243,13 @@ impl Cluster {
         }
     }
 
-    /// What member `n` has, as text.
+    /// The commands that member `n` has applied, as text.
     pub(super) fn has(&self, n: usize) -> Vec<String> {
         let commands = self.places[n].journal.commands();
         commands.iter().map(|c| String::from_utf8(c.to_vec()).unwrap()).collect()
     }
 
-    /// All running members hold the same, in the same order.
+    /// Waits until all members in `among` have applied the same commands in the same order.
     pub(super) async fn agree(&self, among: &[usize]) {
         eventually("agreement", || {
             let first = self.has(among[0]);
@@ -262,15 +265,15 @@ impl Cluster {
     }
 }
 
-/// As if all others had been silent for long: a leader keeps its log for those that were heard of late.
+/// Makes all other members appear long unreachable, so that the leader stops retaining its log for them.
 pub(super) fn hear_nobody(group: &Group) {
     group.inner.contacts.lock().clear();
 }
 
-/// Nothing takes so long on a machine that works at all.
+/// Timeout for test waits, generous enough for any working machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Waits until `look` finds something.
+/// Polls `look` until it returns a value. Panics after `PATIENCE`.
 pub(super) async fn eventually<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
     let wait = async {
         loop {

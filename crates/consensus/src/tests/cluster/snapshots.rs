@@ -1,4 +1,4 @@
-//! Snapshots between members.
+//! Tests of snapshot transfer between members.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +45,7 @@ async fn one_that_lags_gets_a_snapshot_of_many_parts_however_often_it_is_cut() {
     cluster.agree(&running).await;
     let expected = cluster.places[running[0]].journal.commands();
     cluster.purge(&running, 5).await;
-    // About six parts: it is cut after three of them.
+    // The snapshot has about six data parts. The stream is truncated after three.
     cluster.board.weather(Weather { snapshot_parts_max: Some(4), ..Weather::default() });
     let before = cluster.board.snapshots_sent();
     cluster.start(late).await;
@@ -56,10 +56,10 @@ async fn one_that_lags_gets_a_snapshot_of_many_parts_however_often_it_is_cut() {
     assert!(cluster.places[late].journal.commands().is_empty(), "nothing of a part is used");
     cluster.board.weather(Weather::default());
     eventually("it has all", || (cluster.places[late].journal.commands() == expected).then_some(())).await;
-    // The state machine has it a moment before the group says so.
+    // The status shows the snapshot slightly after the state machine has it.
     eventually("it says so", || cluster.group(late).status().snapshot).await;
     eventually("nothing is left of the others", || incoming(&cluster, late).is_empty().then_some(())).await;
-    // It is its own now: the next start begins with it.
+    // The snapshot is now stored locally, so the next start uses it.
     cluster.kill(late).await;
     assert!(files_below(&cluster.config(late).dir.join("snapshots")) >= 2);
     cluster.start(late).await;
@@ -85,7 +85,7 @@ async fn a_new_member_begins_with_a_snapshot() {
     cluster.end().await;
 }
 
-/// Else it would be sent the next one, and under load again and again.
+/// Otherwise the member would need another snapshot, and under load would never catch up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_written_while_one_receives_a_snapshot_stays_in_the_log_for_it() {
     let mut cluster = Cluster::new(1, 4);

@@ -1,4 +1,4 @@
-//! The same over gRPC on loopback, with guards and credentials.
+//! Group tests over gRPC on loopback, with authentication.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ struct Server {
 }
 
 impl Server {
-    /// Connections end with it: those of a process that dies would.
+    /// Stops the server and closes its connections, as a process exit would.
     async fn stop(self) -> String {
         let _ = self.stop.send(());
         self.group.crash().await;
@@ -47,7 +47,7 @@ impl Server {
     }
 }
 
-/// Binds first: the addresses stand in every member's list.
+/// Binds all listeners first, because every member's peer list needs their addresses.
 async fn listeners(count: usize) -> (Vec<TcpListener>, Vec<String>) {
     let mut listeners = Vec::new();
     for _ in 0..count {
@@ -112,7 +112,7 @@ async fn a_group_over_grpc_forms_writes_fails_over_and_sends_snapshots() {
     for n in 0..3 {
         write(&servers, Bytes::from(format!("{n}"))).await;
     }
-    // The largest command there may be, in one entry.
+    // One entry with a command of the maximum size.
     write(&servers, Bytes::from(vec![7; crate::limits::COMMAND_BYTES_MAX])).await;
     let first = leader(&servers).await;
     first.read_barrier().await.unwrap();
@@ -136,7 +136,7 @@ async fn a_group_over_grpc_forms_writes_fails_over_and_sends_snapshots() {
         server.group.inner.raft.trigger().snapshot().await.unwrap();
     }
     eventually("the log is purged", || servers.iter().all(|s| has_purged(&s.group)).then_some(())).await;
-    // Back at the same address, as one that was restarted; its part of the log is gone elsewhere.
+    // Restart at the same address. The other members have purged the entries that it is missing.
     let listener = loop {
         match TcpListener::bind(&dead).await {
             Ok(listener) => break listener,
