@@ -1,7 +1,8 @@
-//! Work that waits for the disk. On a real one it goes to threads that may block; on a simulated one, whose calls take no
-//! time of the machine's, it is done in turn with everything else: so one seed gives one history.
+//! Runs blocking disk work. With a real disk, the work runs on threads that may block. With a simulated disk,
+//! whose calls take no real time, it runs inline on the async runtime, so that a seed always gives the same
+//! history.
 //!
-//! Which of the two, the disk says: see [`Disk::takes`].
+//! [`Disk::takes`] selects the mode.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +14,8 @@ use hay_common::disk::{Disk, SharedDisk};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-/// Does `work` where it may block, to its end, whether anybody waits for it or not. Within a tokio runtime.
+/// Runs `work` where it may block. It runs to completion even if the handle is dropped. Requires a tokio
+/// runtime.
 pub fn blocking<T: Send + 'static>(
     disk: &dyn Disk,
     work: impl FnOnce() -> T + Send + 'static,
@@ -27,17 +29,18 @@ pub fn blocking<T: Send + 'static>(
     }
 }
 
-/// Lets simulated time pass. Work that takes none is not waited for: a timer would make a millisecond of the machine's of it.
+/// Sleeps for a simulated duration. A zero duration returns at once, because a timer would round it up to a
+/// real millisecond.
 pub async fn pass(time: Duration) {
     if !time.is_zero() {
         tokio::time::sleep(time).await;
     }
 }
 
-/// Does `work` on a short-lived thread of its own, beside whoever starts it; in a simulation before this returns.
+/// Runs `work` in the background on a new, short-lived thread. In a simulation, runs it before returning.
 ///
 /// # Errors
-/// When there is no thread: then it is not done.
+/// Fails without running `work` if the thread cannot be spawned.
 pub fn beside(disk: &dyn Disk, name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     match disk.takes() {
         None => std::thread::Builder::new().name(name).spawn(work).map(drop),
@@ -48,12 +51,14 @@ pub fn beside(disk: &dyn Disk, name: String, work: impl FnOnce() + Send + 'stati
     }
 }
 
-/// What an owner of state does with an order: whether there will be others.
+/// An actor's message handler. Returns `Break` to stop the actor.
 type Carry<T> = Box<dyn FnMut(T) -> ControlFlow<()> + Send>;
 
-/// The way to an owner of mutable state, which carries out one order after the other. Clones share it. Orders wait in a queue
-/// without a bound of its own: whoever orders waits for an answer before the next order, or orders seldom. An owner must not
-/// order anything from itself.
+/// Handle to an actor that owns mutable state and processes messages ("orders") one at a time. Clones refer
+/// to the same actor.
+///
+/// The queue is unbounded, so a sender must either wait for a reply before its next message or send rarely.
+/// An actor must not send messages to itself.
 pub struct Orders<T>(Way<T>);
 
 enum Way<T> {
@@ -71,11 +76,12 @@ impl<T> Clone for Orders<T> {
 }
 
 impl<T: Send + 'static> Orders<T> {
-    /// Starts the owner: `carry` is called until it breaks off, or everybody who could order is gone; then `last` is its
-    /// last order. (In a simulation those who are gone have been killed, and the owner with them: nothing is done then.)
+    /// Starts the actor, which calls `carry` for each message until it returns `Break`. If all handles are
+    /// dropped, the actor receives `last()` as its final message. In a simulation it does not: dropped
+    /// handles mean that the process was killed, and the actor with it.
     ///
     /// # Errors
-    /// When there is no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn to(
         disk: &SharedDisk,
         name: String,
@@ -93,10 +99,10 @@ impl<T: Send + 'static> Orders<T> {
         Ok(Self(Way::Thread { orders, thread: Arc::new(Mutex::new(Some(thread))) }))
     }
 
-    /// Orders something, to be done after what was ordered before.
+    /// Queues a message. Messages are processed in order.
     ///
     /// # Errors
-    /// When the owner has ended; the order is dropped.
+    /// Fails and drops the message if the actor has stopped.
     pub fn give(&self, order: T) -> Result<(), Ended> {
         match &self.0 {
             Way::Thread { orders, .. } => orders.send(order).map_err(|_| Ended),
@@ -104,23 +110,24 @@ impl<T: Send + 'static> Orders<T> {
         }
     }
 
-    /// In a simulation all that was ordered is done when this returns. Elsewhere it is under way, and this does nothing.
+    /// In a simulation, processes all queued messages before returning. Otherwise does nothing, since the
+    /// actor's thread is already processing them.
     pub fn catch_up(&self) {
         if let Way::InTurn(turn) = &self.0 {
             turn.carry_out();
         }
     }
 
-    /// Gives the owner its last order and waits until it has ended. Blocks.
+    /// Sends the actor its final message and blocks until it has stopped.
     ///
     /// # Errors
-    /// When the owner panicked.
+    /// Fails if the actor panicked.
     pub fn end(&self, last: T) -> std::thread::Result<()> {
         match &self.0 {
             Way::Thread { orders, thread } => {
-                // One that has ended needs no order.
+                // The send fails only if the actor has already stopped.
                 let _ = orders.send(last);
-                // Under the lock: whoever else ends it waits too, and returns when there is no thread any more.
+                // Join while holding the lock, so that concurrent callers also wait for the thread to exit.
                 let mut thread = thread.lock();
                 thread.take().map_or(Ok(()), std::thread::JoinHandle::join)
             }
@@ -133,15 +140,15 @@ impl<T: Send + 'static> Orders<T> {
     }
 }
 
-/// An owner has ended.
+/// The actor has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it has ended")]
 pub struct Ended;
 
-/// An owner in a simulation.
+/// An actor in a simulation. It runs on the async runtime instead of its own thread.
 struct InTurn<T> {
     disk: SharedDisk,
-    /// `None` once it has ended.
+    /// `None` once the actor has stopped.
     owner: Mutex<Option<Carry<T>>>,
     waiting: Mutex<VecDeque<T>>,
 }

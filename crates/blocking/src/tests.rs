@@ -1,4 +1,4 @@
-//! Both ways of doing blocking work do the same.
+//! Checks that the threaded and the simulated mode behave alike.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use hay_common::disk::{DirLock, DiskFile, OpenMode, RealDisk, Space};
 
 use super::*;
 
-/// A disk whose work is done in turn.
+/// A disk that selects the simulated mode.
 struct Simulated;
 
 impl Disk for Simulated {
@@ -47,7 +47,7 @@ fn both() -> [SharedDisk; 2] {
     [RealDisk::shared(), Arc::new(Simulated)]
 }
 
-/// An owner that remembers its orders and ends with 0.
+/// An actor that records its messages and stops on 0.
 fn owner(disk: &SharedDisk) -> (Orders<u32>, Arc<Mutex<Vec<u32>>>) {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let noted = seen.clone();

@@ -1,8 +1,9 @@
-//! Where an address leads to.
+//! Classification of network addresses.
 
 use std::net::IpAddr;
 
-/// Whether a host, as an address names it, is this machine: nobody is on the way there.
+/// Whether the host part of an address is a loopback host, so that its traffic cannot be intercepted on a
+/// network.
 pub fn is_loopback(host: &str) -> bool {
     let host = host.trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,71 +1,71 @@
-//! What the parts of a metadata backup are called that stands in volumes.
+//! Needle keys for the parts of a metadata backup that is stored in volumes.
 //!
-//! Other needles are named by their contents. These are named by what they are, so that they are found among all others when nothing is
-//! left that says where they are:
+//! Other needles are keyed by their content. Backup parts are keyed by backup id and part number, so that a
+//! scan of the volumes can find them after all metadata is lost:
 //!
 //! ```text
 //!  0          6                          12       16                          32
 //!  ┌──────────┬──────────────────────────┬────────┬───────────────────────────┐
-//!  │ "hayBak" │ front of the backup's id │ number │ SHA-256 of what is before │
+//!  │ "hayBak" │ prefix of the backup id  │ number │ SHA-256 of bytes 0..16    │
 //!  └──────────┴──────────────────────────┴────────┴───────────────────────────┘
-//!   the needle's key: 16 bytes                    with them, what stands in the records
-//!                                                 in the place of a content's hash
+//!   bytes 0..16: the needle key                    all 32 bytes: used in the metadata
+//!                                                  instead of a content hash
 //! ```
 //!
-//! Of 280,000 billion contents one has a key that begins so by chance, and nobody can make many that do; the rest of its hash says that
-//! it is none.
+//! One content in 2^48 has a key with this prefix by chance, and it is infeasible to produce many. The rest
+//! of its hash shows that such a content is not a backup part.
 
 use sha2::{Digest, Sha256};
 
 use crate::ids::{BackupId, ContentHash, NeedleKey};
 use crate::limits::BACKUP_PIECE_BYTES;
 
-/// The first bytes of each name.
+/// The prefix of every backup part's key.
 pub const MARK: [u8; 6] = *b"hayBak";
-/// Bits of a backup's id in a name.
+/// Number of bits of the backup id in a key.
 const ID_BITS: u32 = 48;
 
 /// One needle of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BackupPart {
-    /// The front of the backup's id: its first 6 bytes.
+    /// The first 6 bytes of the backup id.
     pub backup: u64,
-    /// 0: what the backup is, as in its `backup.json`; it is stored last. Then the rows, [`BACKUP_PIECE_BYTES`] in each.
+    /// Part 0 is the backup's description, as in `backup.json`, and is stored last. The other parts hold the
+    /// rows, [`BACKUP_PIECE_BYTES`] each.
     pub number: u32,
 }
 
 impl BackupPart {
-    /// Part `number` of a backup.
     pub fn new(id: BackupId, number: u32) -> Self {
         Self { backup: (u128::from_be_bytes(*id.as_bytes()) >> (128 - ID_BITS)) as u64, number }
     }
 
-    /// How many parts hold `bytes` of rows.
+    /// Returns the number of parts needed for `bytes` of rows.
     pub fn count(bytes: u64) -> u64 {
         bytes.div_ceil(BACKUP_PIECE_BYTES as u64)
     }
 
-    /// How the names of all parts of its backup begin.
+    /// The key prefix shared by all parts of this backup.
     pub fn prefix(self) -> [u8; 12] {
         let mut prefix = [0; 12];
         prefix.iter_mut().zip(self.key().0.to_be_bytes()).for_each(|(to, from)| *to = from);
         prefix
     }
 
-    /// The needle's key.
     pub fn key(self) -> NeedleKey {
         let mark = MARK.iter().fold(0, |mark, byte| mark << 8 | u128::from(*byte));
         NeedleKey(mark << (32 + ID_BITS) | u128::from(self.backup) << 32 | u128::from(self.number))
     }
 
-    /// The part that a needle of that key is, if it is one: what it holds has to be looked at.
+    /// Parses a needle key as a backup part. A content's key can match by chance, so the caller must also
+    /// check the needle's data.
     pub fn of_key(key: NeedleKey) -> Option<Self> {
         let backup = (key.0 >> 32) as u64 & ((1 << ID_BITS) - 1);
         let part = Self { backup, number: key.0 as u32 };
         (part.key() == key).then_some(part)
     }
 
-    /// What stands in the records in the place of a content's hash.
+    /// The value that the metadata uses for this part instead of a content hash.
     pub fn hash(self) -> ContentHash {
         let key = self.key().0.to_be_bytes();
         let sum = Sha256::digest(key);
@@ -74,7 +74,7 @@ impl BackupPart {
         ContentHash(hash)
     }
 
-    /// The part that is called so in the records. `None`: it is a content.
+    /// The inverse of `hash`. Returns `None` for the hash of an ordinary content.
     pub fn of_hash(hash: &ContentHash) -> Option<Self> {
         Self::of_key(hash.needle_key()).filter(|part| part.hash() == *hash)
     }
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(BackupPart::of_hash(&part.hash()), Some(part));
         assert_eq!(part.hash().needle_key(), part.key());
         assert_eq!(part.prefix()[..], part.hash().0[..12]);
-        // A content whose hash begins like a part's name.
+        // A content whose hash starts with a part's key.
         let mut chance = part.hash();
         chance.0[31] ^= 1;
         assert_eq!(

@@ -1,4 +1,5 @@
-//! Buffers that are used again. The kernel finds and clears new memory page by page, which takes as long as what is then done with it.
+//! A pool of reusable buffers. The kernel faults in and zeroes fresh memory page by page, which takes as long
+//! as processing the data in it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Buffers of one size that nobody uses at the moment. Cheap to clone.
+/// A pool of idle buffers of one size. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Buffers(Arc<Inner>);
 
@@ -19,25 +20,25 @@ struct Inner {
 }
 
 impl Buffers {
-    /// Of `each` bytes, of which `most` are kept.
+    /// Creates a pool that keeps up to `most` buffers of `each` bytes.
     pub fn new(each: usize, most: usize) -> Self {
         Self(Arc::new(Inner { each, most: AtomicUsize::new(most), spare: Mutex::default() }))
     }
 
-    /// One of them, as it was left.
+    /// Takes an idle buffer, with the length and contents that its last user left.
     pub fn take(&self) -> Option<Vec<u8>> {
         self.0.spare.lock().pop()
     }
 
-    /// One of them, or a new one: its bytes are anything.
+    /// Takes or allocates a full-length buffer with arbitrary contents.
     pub fn filled(&self) -> Vec<u8> {
         let mut buffer = self.take().unwrap_or_else(|| vec![0; self.0.each]);
-        // Nothing is written where it was filled before.
+        // Only the bytes past the previous length are zeroed.
         buffer.resize(self.0.each, 0);
         buffer
     }
 
-    /// Keeps a buffer, if it is one of these and there is room for it.
+    /// Returns a buffer to the pool. Drops it if it has a different capacity or the pool is full.
     pub fn give(&self, buffer: Vec<u8>) {
         if buffer.capacity() != self.0.each {
             return;
@@ -48,19 +49,20 @@ impl Buffers {
         }
     }
 
-    /// What stands in a part of a buffer, which comes back when nobody has any of it any more.
+    /// Wraps `range` of a buffer as `Bytes`. The buffer returns to the pool when the last reference is
+    /// dropped.
     pub fn lend(&self, buffer: Vec<u8>, range: Range<usize>) -> Bytes {
         Bytes::from_owner(Lent { buffer, range, home: self.clone() })
     }
 
-    /// Keeps so many from now on.
+    /// Sets the maximum number of idle buffers, and frees any excess.
     pub fn limit(&self, most: usize) {
         if self.0.most.swap(most, Ordering::Relaxed) > most {
             let mut spare = self.0.spare.lock();
             let over = spare.len().saturating_sub(most);
             let over: Vec<_> = spare.drain(..over).collect();
             drop(spare);
-            // Given back to the kernel where nobody waits for it.
+            // Free the memory outside the lock.
             drop(over);
         }
     }

@@ -1,4 +1,4 @@
-//! Who pays for contents that several tenants have.
+//! Charging policies for contents that several tenants store.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,29 +6,29 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Who pays for a content that several tenants have. Quotas have nothing to do with it: they count what is a tenant's own.
+/// Who pays for a content that several tenants store. Quotas are not affected: they count each tenant's own
+/// usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Charging {
-    /// Each tenant pays for its files, as long as they are.
+    /// Each tenant pays for the full size of its files.
     #[default]
     Full,
-    /// The tenant that had it first pays, and the others don't.
+    /// Only the tenant that stored the content first pays.
     FirstOwner,
-    /// All of them pay the same part.
+    /// The tenants pay equal shares.
     Split,
 }
 
-/// A text that says no such thing.
+/// The text does not name a charging policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no way to charge: there are full, first_owner and split")]
 pub struct UnknownCharging(String);
 
 impl Charging {
-    /// All there are.
     pub const ALL: [Self; 3] = [Self::Full, Self::FirstOwner, Self::Split];
 
-    /// What people call it.
+    /// The name shown to users.
     pub fn name(self) -> &'static str {
         match self {
             Self::Full => "full",

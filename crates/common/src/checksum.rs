@@ -1,4 +1,5 @@
-//! CRC32C of data of any length. Long ones are summed faster than by the CPU's instruction for it alone (docs/design/large-files.md).
+//! CRC32C of data of any length. For long inputs it is faster than the CPU's CRC instruction alone (see
+//! docs/design/large-files.md).
 
 #[cfg(target_arch = "x86_64")]
 mod folded;
@@ -8,7 +9,7 @@ pub fn crc32c(data: &[u8]) -> u32 {
     crc32c_append(0, data)
 }
 
-/// The CRC32C of what `crc` is that of, with `data` behind it.
+/// Extends `crc`, the CRC32C of the preceding bytes, with `data`.
 pub fn crc32c_append(crc: u32, data: &[u8]) -> u32 {
     #[cfg(target_arch = "x86_64")]
     let (crc, data) = folded::append(crc, data);
@@ -23,13 +24,13 @@ mod tests {
 
     #[test]
     fn sums_are_those_of_the_standard() {
-        // RFC 3720, B.4, and the usual check value.
+        // Test vectors from RFC 3720, B.4, and the standard check value.
         let rising: Vec<u8> = (0..32).collect();
         for (data, sum) in [(&[0; 32][..], 0x8a91_36aa), (&[0xff; 32], 0x62a8_ab43), (&rising, 0x46dd_794e)] {
             assert_eq!(crc32c(data), sum);
         }
         assert_eq!(crc32c(b"123456789"), 0xe306_9283);
-        // One bit after the other, without any table or instruction: what is long enough to be folded.
+        // Compare an input that is long enough to be folded against a bit-by-bit reference implementation.
         let long: Vec<u8> = (0..200_000_u32).map(|i| (i * 7 + i / 251) as u8).collect();
         let by_bits = long.iter().fold(!0_u32, |crc, byte| {
             (0..8)
@@ -46,7 +47,7 @@ mod tests {
             seed in any::<u64>(),
             crc in any::<u32>(),
             start in 0_usize..64,
-            // About as long as what is folded at once, or anything.
+            // Any length, or one close to a block boundary.
             len in prop_oneof![0_usize..300_000, (1_usize..5, 0_usize..200).prop_map(|(n, more)| n * (64 << 10) + more - 100)],
         ) {
             let mut data = vec![0; start + len];

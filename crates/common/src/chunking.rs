@@ -1,4 +1,4 @@
-//! How files are cut into chunks (docs/design/large-files.md).
+//! Policies for splitting files into chunks (see docs/design/large-files.md).
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,27 +6,26 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How files are cut that come to a place.
+/// How files written to a directory are split into chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Chunking {
-    /// Into chunks of 8 MiB.
+    /// Fixed-size chunks of 8 MiB.
     #[default]
     Fixed,
-    /// Where the content says so: what stands in front of a change, and behind it, is cut as it was before.
+    /// Content-defined boundaries: the data before and after an edit keeps its chunks.
     Content,
 }
 
-/// A text that names no way of cutting files.
+/// The text does not name a chunking policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither `fixed` nor `content`")]
 pub struct UnknownChunking(String);
 
 impl Chunking {
-    /// All there are.
     pub const ALL: [Self; 2] = [Self::Fixed, Self::Content];
 
-    /// What people call it.
+    /// The name shown to users.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Fixed => "fixed",

@@ -1,29 +1,29 @@
-//! Time comes in from outside, so that a decision can be repeated and a simulation can own it.
+//! The clock interface. Time is passed in, so that decisions are reproducible and a simulation can control
+//! it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
-/// A source of time. Cheap to ask.
+/// A source of time. Cheap to query.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since 1970 on the wall clock. May jump.
+    /// Wall-clock Unix time in milliseconds. May jump.
     fn wall_ms(&self) -> u64;
-    /// Time since some fixed moment of this process. Never goes back.
+    /// Time since a fixed point in this process. Never decreases.
     fn monotonic(&self) -> Duration;
 }
 
-/// A clock that many hold.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// The machine's own clock.
+/// The operating system's clock.
 #[derive(Debug)]
 pub struct SystemClock {
     start: Instant,
 }
 
 impl SystemClock {
-    /// The machine's clock; `monotonic` counts from now.
+    /// Creates a clock whose `monotonic` time starts at zero.
     #[expect(clippy::disallowed_methods, reason = "the one place where the real clock enters")]
     pub fn shared() -> SharedClock {
         Arc::new(Self { start: Instant::now() })
@@ -41,26 +41,26 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that stands until it is moved, for tests.
+/// A clock for tests that advances only when instructed.
 #[derive(Debug)]
 pub struct ManualClock {
     now: Mutex<(u64, Duration)>,
 }
 
 impl ManualClock {
-    /// Stands at `wall_ms`.
+    /// Creates a clock stopped at `wall_ms`.
     pub fn at(wall_ms: u64) -> Arc<Self> {
         Arc::new(Self { now: Mutex::new((wall_ms, Duration::ZERO)) })
     }
 
-    /// Moves both times on.
+    /// Advances both the wall clock and the monotonic clock.
     pub fn advance(&self, by: Duration) {
         let mut now = self.now.lock();
         now.0 += by.as_millis() as u64;
         now.1 += by;
     }
 
-    /// Sets the wall clock alone, back or forth.
+    /// Sets only the wall clock, backwards or forwards.
     pub fn set_wall_ms(&self, wall_ms: u64) {
         self.now.lock().0 = wall_ms;
     }

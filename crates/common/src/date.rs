@@ -1,12 +1,14 @@
-//! Moments as people read them. Filers write them into their records, too, which have to be the same on all of them: nothing here depends on a machine.
+//! Timestamp formatting. Filers also write these timestamps into replicated records, so the output must not
+//! depend on the machine.
 
-/// A time in UTC with milliseconds, as in `2026-01-31T08:15:30.123Z`.
+/// Formats Unix time in milliseconds as UTC, such as `2026-01-31T08:15:30.123Z`.
 pub fn rfc3339(ms: u64) -> String {
     let (days, in_day) = (ms / 86_400_000, ms % 86_400_000);
     let (year, month, day) = civil(days);
     let (seconds, millis) = (in_day / 1000, in_day % 1000);
     let mut text = String::with_capacity("2026-01-31T08:15:30.123Z".len());
-    // Every answer to a put has one: seven numbers by way of a format string cost more than the rest of its JSON.
+    // Every PUT response has a timestamp, and formatting seven numbers with a format string would cost more
+    // than the rest of its JSON.
     let parts = [
         (year, 4, '-'),
         (month, 2, '-'),
@@ -23,7 +25,7 @@ pub fn rfc3339(ms: u64) -> String {
     text
 }
 
-/// Decimal, with at least so many digits.
+/// Appends `number` in decimal, zero-padded to at least `digits` digits.
 fn push_number(text: &mut String, number: u64, digits: u32) {
     if digits > 1 || number > 9 {
         push_number(text, number / 10, digits.saturating_sub(1));
@@ -31,7 +33,7 @@ fn push_number(text: &mut String, number: u64, digits: u32) {
     text.push(char::from(b'0' + (number % 10) as u8));
 }
 
-/// Days since 1970 as a date of the Gregorian calendar (after Howard Hinnant's days-from-civil algorithms).
+/// Converts days since 1970 to a Gregorian year, month and day, using Howard Hinnant's algorithm.
 fn civil(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, in_era) = (shifted / 146_097, shifted % 146_097);

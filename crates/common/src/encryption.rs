@@ -1,4 +1,5 @@
-//! Contents that are encrypted at rest, as the metadata speak of them (docs/design/encryption.md). The cipher is the gateways' business.
+//! Metadata types for encryption at rest (see docs/design/encryption.md). The cipher itself is in the
+//! gateway.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,26 +9,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{DomainKeyId, NeedleKey};
 
-/// How contents are kept. Each is stronger than those before it.
+/// How contents are encrypted at rest. The modes are ordered from weakest to strongest.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Encryption {
-    /// As they are.
+    /// Not encrypted.
     #[default]
     None,
-    /// With a secret of the cluster's. Tenants that store the same still share a copy.
+    /// Encrypted with the cluster's secret. Tenants that store the same content still share a copy.
     Content,
-    /// With a secret of the tenant's own, which ends with it. It shares copies only with those who import them.
+    /// Encrypted with the tenant's own secret, which is destroyed with the tenant. Copies are shared only
+    /// with tenants that import them.
     Tenant,
 }
 
 impl Encryption {
-    /// All of them, the weakest first.
+    /// All modes, weakest first.
     pub const ALL: [Self; 3] = [Self::None, Self::Content, Self::Tenant];
 
-    /// What people call it.
+    /// The name shown to users.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -43,7 +45,7 @@ impl fmt::Display for Encryption {
     }
 }
 
-/// A text that names no way of keeping contents.
+/// The text does not name an encryption mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is none of `none`, `content` and `tenant`")]
 pub struct ParseEncryptionError(String);
@@ -57,23 +59,22 @@ impl FromStr for Encryption {
     }
 }
 
-/// What an encrypted copy is sealed with.
+/// The encryption parameters of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Seal {
-    /// The secret that its key follows from.
+    /// The secret from which the copy's key is derived.
     pub key: DomainKeyId,
-    /// The key of its needle. It says nothing of the content.
+    /// The needle's key. It reveals nothing about the content.
     pub needle: NeedleKey,
 }
 
-/// A secret that keys of contents follow from, as it is kept: it opens with a master key.
+/// A secret from which content keys are derived, in its stored form: wrapped with a master key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedKey {
-    /// Its own name.
     pub id: DomainKeyId,
     /// The name of the master key.
     pub master: String,
-    /// The secret, wrapped.
+    /// The wrapped secret.
     pub secret: Vec<u8>,
 }
 
@@ -86,12 +87,12 @@ impl fmt::Debug for WrappedKey {
     }
 }
 
-/// What opens an encrypted copy, for those who have the master key.
+/// The key material that decrypts a copy, given the master key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// The secret that it takes.
+    /// The secret that is required.
     pub key: WrappedKey,
-    /// The content's own key, wrapped with that secret. Empty: it follows from the secret.
+    /// The content key, wrapped with that secret. Empty if the content key is derived from the secret.
     pub content_key: Vec<u8>,
 }
 
@@ -101,12 +102,12 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// What contents that come are to be sealed with.
+/// How new contents must be encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SealWith {
-    /// For whom they can be opened: never [`Encryption::None`].
+    /// The mode. Never [`Encryption::None`].
     pub encryption: Encryption,
-    /// The secret that their keys follow from.
+    /// The secret from which their keys are derived.
     pub key: WrappedKey,
 }
 

@@ -1,28 +1,29 @@
-//! Errors as the caller of a service sees them: a stable code, a text, and what to do about it.
+//! Errors as a service's callers see them: a stable code, a message and a remedy.
 //!
-//! Inside, every operation has an error enum of its own. It becomes a [`Failure`] where it leaves a service;
-//! the code is part of the interface, over HTTP too, and never changes its meaning.
+//! Internally, each operation has its own error enum, which is converted to a [`Failure`] at the service
+//! boundary. Codes are part of the interface, including the HTTP API, and never change their meaning.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What the caller should do.
+/// How the caller should respond to an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remedy {
-    /// The request is wrong, or the state forbids it: mend it, don't repeat it.
+    /// The request is invalid or conflicts with the current state. Do not retry it unchanged.
     FixRequest,
-    /// It may go through later as it is.
+    /// The same request may succeed later.
     RetryLater,
-    /// The caller's own cached knowledge (lease, session, location) is old: get it anew and repeat.
+    /// The caller's cached lease, session or location is stale. Refresh it and retry.
     Refresh,
-    /// Nothing that the caller can do; somebody has to look.
+    /// The caller can do nothing; an operator must investigate.
     GiveUp,
 }
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $text:literal, $http:literal, $remedy:ident;)*) => {
-        /// Stable error codes. The text is what stands in `{"error":{"code":…}}`. New ones come last: filers keep some by their numbers.
+        /// Stable error codes. The text form appears in `{"error":{"code":…}}`. Add new codes at the end,
+        /// because filers store some by number.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub enum ErrorCode { $($(#[$doc])* $name,)* }
@@ -31,22 +32,22 @@ macro_rules! codes {
             /// All codes, for tables and tests.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$name,)*];
 
-            /// The stable text.
+            /// The stable text form.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// The HTTP status that carries it.
+            /// The HTTP status for this code.
             pub fn http_status(self) -> u16 {
                 match self { $(Self::$name => $http,)* }
             }
 
-            /// What the caller should do.
+            /// How the caller should respond.
             pub fn remedy(self) -> Remedy {
                 match self { $(Self::$name => Remedy::$remedy,)* }
             }
 
-            /// The code of a stable text.
+            /// Parses the stable text form.
             pub fn parse(text: &str) -> Option<Self> {
                 match text { $($text => Some(Self::$name),)* _ => None }
             }
@@ -55,92 +56,93 @@ macro_rules! codes {
 }
 
 codes! {
-    /// No token, or one that nobody knows.
+    /// The token is missing or unknown.
     Unauthenticated = "unauthenticated", 401, FixRequest;
-    /// A known principal that may not do this.
+    /// The principal is authenticated but lacks permission.
     Forbidden = "forbidden", 403, FixRequest;
-    /// A path that breaks the rules of paths.
+    /// The path violates the path rules.
     InvalidPath = "invalid_path", 400, FixRequest;
-    /// A header, parameter or field that can't be used.
+    /// A header, parameter or field is invalid.
     InvalidArgument = "invalid_argument", 400, FixRequest;
-    /// Nothing is there.
+    /// The object does not exist.
     NotFound = "not_found", 404, FixRequest;
-    /// The method does not exist there.
+    /// The resource does not support the method.
     MethodNotAllowed = "method_not_allowed", 405, FixRequest;
-    /// A file was meant, a directory is there.
+    /// A file was expected, but the path is a directory.
     IsDirectory = "is_directory", 409, FixRequest;
-    /// A directory was meant, or would be needed above the path, and a file is there.
+    /// A directory was expected at the path or at an ancestor, but a file is there.
     NotDirectory = "not_directory", 409, FixRequest;
-    /// Only empty directories go without `recursive`.
+    /// Deleting a non-empty directory requires `recursive`.
     DirectoryNotEmpty = "directory_not_empty", 409, FixRequest;
-    /// `If-Match` or `If-None-Match` does not hold.
+    /// An `If-Match` or `If-None-Match` condition failed.
     PreconditionFailed = "precondition_failed", 412, FixRequest;
-    /// No part of the range lies in the file.
+    /// The range lies entirely outside the file.
     RangeNotSatisfiable = "range_not_satisfiable", 416, FixRequest;
-    /// The body ended early, or was cut.
+    /// The body ended early or was interrupted.
     IncompleteBody = "incomplete_body", 400, FixRequest;
-    /// The bytes that arrived do not have the digest that was announced.
+    /// The received bytes do not match the declared digest.
     DigestMismatch = "digest_mismatch", 400, FixRequest;
-    /// A body, header or list beyond its limit.
+    /// A body, header or list exceeds its limit.
     TooLarge = "too_large", 413, FixRequest;
-    /// The tenant's hard limit.
+    /// The tenant's hard quota would be exceeded.
     QuotaExceeded = "quota_exceeded", 413, FixRequest;
-    /// The same `Idempotency-Key` came with another request.
+    /// The `Idempotency-Key` was already used for a different request.
     IdempotencyConflict = "idempotency_conflict", 422, FixRequest;
     /// The client sent too slowly to keep its buffer.
     TooSlow = "too_slow", 408, FixRequest;
-    /// The free-space reserve is reached.
+    /// Free space has fallen to the reserve.
     StorageFull = "storage_full", 507, RetryLater;
-    /// Too much is in work.
+    /// Too much work is in flight.
     Overloaded = "overloaded", 503, RetryLater;
-    /// A part can't be reached, or is not ready.
+    /// A service is unreachable or not ready.
     Unavailable = "unavailable", 503, RetryLater;
-    /// It took too long; whether it happened is not known.
+    /// The operation timed out, and its outcome is unknown.
     DeadlineExceeded = "deadline_exceeded", 504, RetryLater;
-    /// The ingest session is over: open another.
+    /// The ingest session has expired; open a new one.
     SessionExpired = "session_expired", 503, Refresh;
-    /// The command is older than the answers that are kept: it is refused, never applied.
+    /// The command is older than the session's stored replies, so it is refused without being applied.
     SequencePassed = "sequence_passed", 503, Refresh;
-    /// The volume has a higher epoch.
+    /// The volume's epoch is higher than the request's.
     StaleEpoch = "stale_epoch", 503, Refresh;
-    /// The volume takes no more needles here: sealed, full or read-only.
+    /// This replica accepts no appends: it is sealed, full or read-only.
     VolumeNotWritable = "volume_not_writable", 503, Refresh;
-    /// No such volume on that server.
+    /// The server does not have this volume.
     VolumeNotFound = "volume_not_found", 503, Refresh;
-    /// The volume already holds that (key, cookie): draw another cookie.
+    /// The volume already holds this key and cookie; choose another cookie.
     NeedleExists = "needle_exists", 503, Refresh;
-    /// A copy that a commit relies on is condemned or gone: store the chunk again.
+    /// A copy that the commit references is marked for deletion or gone; store the chunk again.
     CopyGone = "copy_gone", 503, Refresh;
-    /// This member does not lead.
+    /// This member is not the leader.
     NotLeader = "not_leader", 503, Refresh;
-    /// Stored bytes do not match their checksum, and no other copy could be read.
+    /// The stored bytes fail their checksum, and no other copy could be read.
     Corrupt = "corrupt", 500, GiveUp;
-    /// A fault of ours.
+    /// An unexpected fault in the server.
     Internal = "internal", 500, GiveUp;
-    /// One part of the cluster does not take the credential of another: their keys or their clocks differ. Nothing that a
-    /// user's token has to do with.
+    /// One server rejected another's credential because their keys or clocks differ. Unrelated to the user's
+    /// token.
     CredentialRefused = "credential_refused", 503, RetryLater;
-    /// The name is taken.
+    /// The name is already in use.
     AlreadyExists = "already_exists", 409, FixRequest;
-    /// What changed since the caller looked last can't be told any more: look at everything anew.
+    /// The changes since the caller's cursor are no longer available; rescan everything.
     ChangesGone = "changes_gone", 410, FixRequest;
-    /// It came from another tenant, which has taken it back.
+    /// The file was imported from a share that its owner has revoked.
     ShareWithdrawn = "share_withdrawn", 410, FixRequest;
-    /// The reference has expired, or was imported as often as it may be.
+    /// The share has expired or reached its import limit.
     ShareEnded = "share_ended", 410, FixRequest;
-    /// A link stands at the path, or above it, and this is not done by way of one.
+    /// The path or an ancestor is a link, and this operation does not follow links.
     IsLink = "is_link", 409, FixRequest;
-    /// What a link leads to is not there any more.
+    /// The link's target no longer exists.
     LinkDangling = "link_dangling", 410, FixRequest;
-    /// What a link leads to is not open to the caller, or not any more.
+    /// The caller does not have, or no longer has, access to the link's target.
     LinkRevoked = "link_revoked", 410, FixRequest;
-    /// An upload is to be completed, and something of it has not come.
+    /// The upload cannot be completed because data is missing.
     UploadIncomplete = "upload_incomplete", 409, FixRequest;
-    /// An upload is not where the request goes on, or complete already: ask how far it is.
+    /// The request does not match the upload's position, or the upload is already complete; query its
+    /// progress.
     UploadConflict = "upload_conflict", 409, FixRequest;
-    /// It takes a master key that this gateway does not have.
+    /// This gateway does not have the required master key.
     KeyUnavailable = "key_unavailable", 503, GiveUp;
-    /// A file was changed again and again while another was being made of it.
+    /// A source file kept changing while a new file was being built from it.
     SourceChanged = "source_changed", 503, RetryLater;
 }
 
@@ -150,18 +152,17 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// An error on its way to a caller in another service or at the other end of a connection.
+/// An error that is returned to another service or across a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// What kind, for programs.
+    /// The machine-readable kind of error.
     pub code: ErrorCode,
-    /// What exactly and what to do, for people. Names the thing; holds no secret.
+    /// Human-readable cause and next step. Names the object, and never contains a secret.
     pub message: String,
 }
 
 impl Failure {
-    /// A failure of kind `code`.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }

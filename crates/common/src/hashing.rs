@@ -1,5 +1,5 @@
-//! The content hash of bytes as they pass, as the server computes it: one chunk's own hash or the root of the manifest. Chunks have 8 MiB, unless a
-//! file came in others.
+//! Computes a file's content hash from a stream of bytes, as the server does: the chunk's hash for a single
+//! chunk, otherwise the manifest root. Chunks are 8 MiB unless other sizes are given.
 
 use sha2::{Digest, Sha256};
 
@@ -8,35 +8,36 @@ use crate::limits::CHUNK_BYTES_MAX;
 use crate::manifest::RootBuilder;
 use crate::model::Chunk;
 
-/// Hashes a file piece by piece.
+/// Hashes a file incrementally.
 #[derive(Default)]
 pub struct ContentHasher {
     chunk: Sha256,
     chunk_bytes: usize,
-    // Bytes of the chunk in work and of those behind it. Where they end, chunks are full.
+    // Sizes of the current and the following chunks. After these, chunks have the maximum size.
     sizes: std::vec::IntoIter<u32>,
-    // The first chunk waits until a second one shows that there is a manifest.
+    // Kept because a file with only one chunk has no manifest and uses that chunk's hash.
     first: Option<Chunk>,
     manifest: RootBuilder,
 }
 
 impl ContentHasher {
-    /// Nothing yet.
+    /// Creates a hasher for a file with chunks of the default size.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Nothing yet of a file whose chunks have these sizes.
+    /// Creates a hasher for a file whose chunks have these sizes.
     pub fn cut(sizes: Vec<u32>) -> Self {
         Self { sizes: sizes.into_iter(), ..Self::default() }
     }
 
-    /// The next bytes of the file.
+    /// Hashes the next bytes of the file.
     pub fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let size = self.sizes.as_slice().first().map_or(CHUNK_BYTES_MAX, |size| *size as usize);
             let room = size.saturating_sub(self.chunk_bytes);
-            // A full chunk is closed only when another byte follows: an exact multiple has no empty chunk behind.
+            // Close a full chunk only when another byte follows, so that an exact multiple gets no empty last
+            // chunk.
             if room == 0 {
                 self.close();
                 continue;
@@ -50,7 +51,7 @@ impl ContentHasher {
 
     fn close(&mut self) {
         let hash = ContentHash(std::mem::take(&mut self.chunk).finalize().into());
-        // At most one of `sizes`, or CHUNK_BYTES_MAX.
+        // Fits: it is at most an element of `sizes`, or CHUNK_BYTES_MAX.
         let chunk = Chunk { hash, size: self.chunk_bytes as u32 };
         self.chunk_bytes = 0;
         self.sizes.next();
@@ -58,19 +59,19 @@ impl ContentHasher {
         self.manifest.push(chunk);
     }
 
-    /// The content hash of all that was pushed.
+    /// Returns the content hash of all pushed bytes.
     pub fn finish(mut self) -> ContentHash {
         if self.chunk_bytes > 0 || self.first.is_none() {
             self.close();
         }
         let first = self.first.map(|chunk| chunk.hash);
         let root = if self.manifest.chunk_count() > 1 { self.manifest.finish() } else { first };
-        // There is a first chunk by now, so there is always one of the two.
+        // There is at least one chunk by now, so the fallback is unreachable.
         root.or(first).unwrap_or(ContentHash([0; 32]))
     }
 }
 
-/// The content hash of bytes in memory.
+/// Returns the content hash of an in-memory file.
 pub fn content_hash(bytes: &[u8]) -> ContentHash {
     let mut hasher = ContentHasher::new();
     hasher.push(bytes);
@@ -122,7 +123,7 @@ mod tests {
         assert_eq!(hash(&[30, 30, 30, 10]), reference(&bytes, 30));
         assert_eq!(hash(&[50, 50]), reference(&bytes, 50));
         assert_ne!(hash(&[50, 49, 1]), reference(&bytes, 50));
-        // A list that does not fit gives another hash, and no endless loop.
+        // Sizes that do not match the data give a different hash, and do not cause an endless loop.
         assert_ne!(hash(&[0, 50]), reference(&bytes, 50));
     }
 

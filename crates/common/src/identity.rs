@@ -1,27 +1,29 @@
-//! What an issuer of tokens calls somebody (OpenID Connect).
+//! External identities from OpenID Connect.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::limits::IDENTITY_BYTES_MAX;
 
-/// Somebody, as an issuer of tokens names him for good.
+/// A user's permanent identity at a token issuer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The issuer's address, to the letter as its tokens have it.
+    /// The issuer's URL, exactly as it appears in its tokens.
     pub issuer: String,
-    /// The subject of its tokens.
+    /// The subject claim of the user's tokens.
     pub subject: String,
 }
 
 impl Identity {
-    /// What it is known by where keys are known by the SHA-256 of their secrets. No bearer token has this one: there is no NUL in any.
+    /// The identity's lookup key in the table that indexes keys by the SHA-256 of their secrets. It cannot
+    /// collide with a bearer token's hash, because tokens contain no NUL.
     pub fn token_hash(&self) -> [u8; 32] {
         let begun = Sha256::new().chain_update(b"oidc\0").chain_update(&self.issuer);
         begun.chain_update([0]).chain_update(&self.subject).finalize().into()
     }
 
-    /// Whether both names have 1 to [`IDENTITY_BYTES_MAX`] bytes and no control characters. So no two identities have one hash.
+    /// Whether issuer and subject each have 1 to [`IDENTITY_BYTES_MAX`] bytes and no control characters. This
+    /// ensures that distinct identities have distinct hashes.
     pub fn is_usable(&self) -> bool {
         let is_name = |name: &String| {
             (1..=IDENTITY_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
@@ -41,7 +43,7 @@ mod tests {
     #[test]
     fn an_identity_is_known_by_a_hash_that_no_token_has() {
         let one = identity("https://id.example", "ann");
-        // Golden: it is a key of the metadata.
+        // Golden value: the hash is stored as a metadata key.
         let expected: [u8; 32] = Sha256::digest(b"oidc\0https://id.example\0ann").into();
         assert_eq!(one.token_hash(), expected);
         assert_ne!(one.token_hash(), identity("https://id.exampl", "eann").token_hash());

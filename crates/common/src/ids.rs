@@ -1,4 +1,4 @@
-//! The names of things. Each is a type of its own, so that none is passed for another.
+//! Identifier types. Each is a distinct type, so that they cannot be mixed up.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A text that does not name what it was meant to.
+/// The text is not a valid id of the expected kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a {what}")]
 pub struct ParseIdError {
@@ -21,7 +21,7 @@ impl ParseIdError {
     }
 }
 
-/// SHA-256 of a content, or of a manifest's root node (DESIGN §1).
+/// SHA-256 of a content, or of a manifest's root node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ContentHash(pub [u8; 32]);
 
@@ -33,7 +33,7 @@ impl ContentHash {
         NeedleKey(u128::from_be_bytes(key))
     }
 
-    /// From exactly 32 bytes.
+    /// Returns `None` unless `bytes` has exactly 32 bytes.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
@@ -42,7 +42,7 @@ impl ContentHash {
 impl fmt::Display for ContentHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [0; 64];
-        // 64 characters always hold 32 bytes.
+        // Cannot fail: 32 bytes are 64 hex digits.
         let _ = hex::encode_to_slice(self.0, &mut text);
         f.write_str(std::str::from_utf8(&text).unwrap_or_default())
     }
@@ -122,17 +122,17 @@ macro_rules! uuid_id {
         pub struct $name(pub Uuid);
 
         impl $name {
-            /// From exactly 16 bytes.
+            /// Returns `None` unless `bytes` has exactly 16 bytes.
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 Uuid::from_slice(bytes).ok().map(Self)
             }
 
-            /// A new one, from random bits of the caller's.
+            /// Creates an id from random bits supplied by the caller.
             pub fn from_random(bits: u128) -> Self {
                 Self(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
             }
 
-            /// The 16 bytes, as they stand in keys.
+            /// The 16 bytes, as they appear in row keys.
             pub fn as_bytes(&self) -> &[u8; 16] {
                 self.0.as_bytes()
             }

@@ -1,6 +1,7 @@
-//! What every other crate stands on: ids, limits, checksums, errors, clock, randomness, disk.
+//! Foundations shared by the other crates: ids, limits, checksums, errors, and the clock, randomness and disk
+//! interfaces.
 //!
-//! Nothing here knows of a service, a wire format or a file layout.
+//! Nothing here depends on a service, a wire format or a file layout.
 
 pub mod address;
 pub mod audit;

@@ -1,4 +1,4 @@
-//! Limits that several crates share. A limit that one crate uses is in the `limits.rs` of that crate.
+//! Limits shared by several crates. A limit that only one crate uses is in that crate's `limits.rs`.
 
 use std::time::Duration;
 
@@ -11,279 +11,286 @@ pub const GIB: u64 = 1 << 30;
 
 // ---- contents and files ----
 
-/// The default size of a chunk, and the largest a needle may hold.
+/// The default chunk size, and the largest that a needle may hold.
 pub const CHUNK_BYTES_MAX: usize = 8 * MIB;
-/// The largest file: 1,048,576 chunks of 8 MiB.
+/// Maximum file size: 1,048,576 chunks of 8 MiB.
 pub const FILE_BYTES_MAX: u64 = 8 << 40;
-/// The most chunks a file may have.
+/// Maximum number of chunks in a file.
 pub const FILE_CHUNKS_MAX: u32 = 1 << 20;
-/// Children of one manifest node: 1,024 × 1,024 chunks of 8 MiB are 8 TiB in two levels.
+/// Maximum children of a manifest node. Two levels cover 8 TiB: 1,024 × 1,024 chunks of 8 MiB.
 pub const MANIFEST_FANOUT: usize = 1024;
-/// Chunks in one `refs` row, and in one `AddReferences` command.
+/// Maximum chunks in a `refs` row and in an `AddReferences` command.
 pub const REFS_PER_ROW_MAX: usize = 64;
 
 // ---- paths and attributes ----
 
-/// Bytes of a whole path.
+/// Maximum length of a path.
 pub const PATH_BYTES_MAX: usize = 1024;
-/// Bytes of one path segment.
+/// Maximum length of a path segment.
 pub const SEGMENT_BYTES_MAX: usize = 255;
-/// Segments of a path.
+/// Maximum number of segments in a path.
 pub const PATH_DEPTH_MAX: usize = 128;
-/// Bytes of user metadata of one entry, names and values together.
+/// Maximum size of an entry's user metadata, counting names and values.
 pub const USER_METADATA_BYTES_MAX: usize = 8 * KIB;
-/// Pairs of user metadata of one entry.
+/// Maximum name-value pairs in an entry's user metadata.
 pub const USER_METADATA_PAIRS_MAX: usize = 64;
-/// Bytes of a content type.
+/// Maximum length of a content type.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
-/// Entries in one page of a listing, at most.
+/// Maximum entries in a page of a listing.
 pub const LIST_PAGE_MAX: usize = 10_000;
-/// Entries in one page of a listing, unless asked otherwise.
+/// Default number of entries in a page of a listing.
 pub const LIST_PAGE_DEFAULT: usize = 1000;
 
 // ---- HTTP ----
 
-/// Connections of one gateway.
+/// Maximum connections per gateway.
 pub const HTTP_CONNECTIONS_MAX: usize = 10_000;
-/// Requests in work in one gateway; further ones are answered 503.
+/// Maximum requests in flight per gateway. Further requests get 503.
 pub const HTTP_REQUESTS_MAX: usize = 2_048;
-/// A header block must arrive within this time.
+/// Time limit for receiving a request's headers.
 pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Memory of all chunk slots of a gateway.
+/// A gateway's total memory budget for upload buffers.
 pub const CHUNK_BUDGET_BYTES: usize = 128 * MIB;
-/// Bytes of what an archive says of files that it lacks.
+/// Maximum size of an archive's report of skipped files.
 pub const ARCHIVE_LACKS_BYTES_MAX: usize = 64 * KIB;
 /// How long a client's `Idempotency-Key` is remembered.
 pub const IDEMPOTENCY_KEPT: Duration = Duration::from_secs(600);
-/// Bytes of an `Idempotency-Key`.
+/// Maximum length of an `Idempotency-Key`.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
-// ---- inner calls ----
+// ---- internal RPC ----
 
-/// Bytes of one inner message.
+/// Maximum size of an internal RPC message.
 pub const RPC_MESSAGE_BYTES_MAX: usize = 4 * MIB;
-/// Bytes of payload in one message of a bulk stream.
+/// Payload size of one message of a bulk stream.
 pub const RPC_BULK_PART_BYTES: usize = MIB;
-/// The deadline of a small inner call, unless the caller names one.
+/// Default deadline of a small internal call.
 pub const RPC_TIMEOUT: Duration = Duration::from_secs(10);
-/// The deadline of a bulk stream.
+/// Deadline of a bulk stream.
 pub const RPC_BULK_TIMEOUT: Duration = Duration::from_secs(300);
-/// Messages waiting in an inner stream.
+/// Maximum messages queued in an internal stream.
 pub const RPC_STREAM_DEPTH: usize = 4;
-/// Items of one batched call.
+/// Maximum items in a batched call.
 pub const RPC_BATCH_ITEMS_MAX: usize = 512;
 
 // ---- consensus ----
 
-/// Commands in one proposal.
+/// Maximum commands in a Raft proposal.
 pub const PROPOSAL_COMMANDS_MAX: usize = 1024;
-/// Commands waiting for a proposal; further ones are refused as overloaded.
+/// Maximum commands waiting to be proposed. Further commands fail as overloaded.
 pub const PROPOSALS_WAITING_MAX: usize = 8_192;
-/// Bytes of one log segment.
+/// Size of a Raft log segment.
 pub const LOG_SEGMENT_BYTES: u64 = 64 * MIB as u64;
-/// Entries between two snapshots of the state.
+/// Number of log entries between snapshots.
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
 
 // ---- filer ----
 
-/// Answers kept for each session.
+/// Number of replies stored per session, for deduplicating retries.
 pub const SESSION_WINDOW: u64 = 4_096;
 
-// ---- filer, collection ----
+// ---- filer: garbage collection ----
 
-/// How long no tenant may have pointed to a copy before it is removed, unless told otherwise: whoever was reading it has read it.
+/// Default grace period for which a copy must be unreferenced before it is deleted. It lets reads in progress
+/// finish.
 pub const GC_GRACE: Duration = Duration::from_secs(3600);
 
 // ---- volumes ----
 
-/// The largest volume: 2^32 offsets of 8 bytes.
+/// Maximum volume size: 2^32 offsets in units of 8 bytes.
 pub const VOLUME_BYTES_MAX: u64 = 32 * GIB;
-/// Bytes zeroed ahead in a volume of small contents.
+/// Space preallocated with zeros in a volume for small contents.
 pub const ZERO_AHEAD_BYTES: u64 = 64 * MIB as u64;
-/// Contents above this go to volumes of their own, which grow.
+/// Maximum size of a small content. Larger ones go to separate volumes, which are not preallocated.
 pub const SMALL_CONTENT_BYTES_MAX: usize = 256 * KIB;
-/// Bytes of data of one needle: a chunk, and what a codec or a cipher adds to one.
+/// Maximum data in a needle: a chunk plus the overhead of compression or encryption.
 pub const NEEDLE_BYTES_MAX: usize = CHUNK_BYTES_MAX + 64 * KIB;
-/// Appends waiting for one volume.
+/// Maximum appends queued for one volume.
 pub const APPENDS_WAITING_MAX: usize = 1_024;
-/// Active volumes of one class on one disk.
+/// Number of writable volumes of each size class on a disk.
 pub const ACTIVE_VOLUMES_PER_CLASS: usize = 2;
-/// A volume is full for new leases above this share of its size, in percent.
+/// A volume that is fuller than this percentage is left out of new leases.
 pub const VOLUME_FULL_PERCENT: u64 = 95;
 
-// ---- background work of volume servers ----
+// ---- background jobs of volume servers ----
 
-/// A sealed volume is compacted when so much of its file is garbage, in percent, unless told otherwise.
+/// Default percentage of garbage at which a sealed volume is compacted.
 pub const COMPACT_GARBAGE_PERCENT: u64 = 30;
 
 // ---- free space ----
 
-/// Below this much free space writes are refused with 507, so that the log and RocksDB never meet ENOSPC.
+/// Below this much free space, writes fail with 507, so that the Raft log and RocksDB never hit ENOSPC.
 pub const FREE_SPACE_RESERVE_BYTES: u64 = GIB;
-/// Free space is looked at this often.
+/// Interval between checks of free space.
 pub const FREE_SPACE_CHECK: Duration = Duration::from_millis(500);
 
 // ---- master ----
 
-/// Heartbeats are sent this often.
+/// Interval between heartbeats.
 pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-/// A server that was not heard of for this long is dead.
+/// A server is considered dead after this long without a heartbeat.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Volumes in one write lease.
+/// Maximum volumes in a write lease.
 pub const WRITE_LEASE_VOLUMES_MAX: usize = 8;
-/// Volumes reported in one heartbeat message.
+/// Maximum volumes reported in one heartbeat message.
 pub const HEARTBEAT_VOLUMES_MAX: usize = 4_096;
-/// A node needs this much room above the reserve for another volume.
+/// Free space above the reserve that a server needs to receive another volume.
 pub const VOLUME_ROOM_BYTES: u64 = 256 * MIB as u64;
-/// A command to a volume server that was not followed is sent again after this long.
+/// A command that a volume server has not carried out is resent after this long.
 pub const HEARTBEAT_COMMAND_AGAIN: Duration = Duration::from_secs(5);
-/// Commands waiting for one volume server.
+/// Maximum commands queued for one volume server.
 pub const HEARTBEAT_COMMANDS_WAITING_MAX: usize = 256;
-/// Volumes in one page of the map.
+/// Maximum volumes in a page of the volume map.
 pub const VOLUME_MAP_PAGE_MAX: usize = 1_000;
-/// Bytes of a node's address, rack, zone or tier.
+/// Maximum length of a node's address, rack, zone or tier.
 pub const NODE_TEXT_BYTES_MAX: usize = 255;
 
 // ---- files ----
 
-/// The number of open files that a server asks the kernel for: a volume server keeps two or three for each volume.
+/// The open-file limit that a server requests from the kernel. A volume server keeps two or three files open
+/// per volume.
 pub const OPEN_FILES_WANTED: u64 = 524_288;
 
 // ---- connections between processes ----
 
-/// Bytes of an inner call's message with which it shares a stream with others. Larger ones would hold those up, and have a stream of their
-/// own; larger answers come in pieces of this size.
+/// Maximum message size for calls that are multiplexed on a shared stream. Larger requests would delay the
+/// others and use their own stream. Larger replies are split into pieces of this size.
 pub const RPC_CARRIED_BYTES_MAX: usize = 64 * KIB;
 
 // ---- gateway buffers ----
 
-/// Of the chunk budget, the share of bodies that have not outgrown `SMALL_BODY_BYTES_MAX` yet, in percent.
+/// Percentage of the upload memory budget reserved for bodies that are still within `SMALL_BODY_BYTES_MAX`.
 pub const CHUNK_BUDGET_SMALL_PERCENT: usize = 25;
-/// Bytes that all downloads read ahead together; one that waits too long goes on with `DOWNLOAD_PIECE_BYTES`.
+/// Read-ahead budget shared by all downloads. A download that waits too long for it continues in pieces of
+/// `DOWNLOAD_PIECE_BYTES`.
 pub const DOWNLOAD_BUDGET_BYTES: usize = 32 * MIB;
 
-// ---- filer, its queries and background ----
+// ---- filer: queries and background jobs ----
 
-/// Pages of listings above this many entries are made on the blocking pool.
+/// Listing pages with more entries than this are built on the blocking pool.
 pub const LIST_PAGE_INLINE_MAX: usize = 100;
-/// A rename carries so many entries over in its own commit, and in each of those that follow where there are more.
+/// Maximum entries that a rename moves per commit. A larger rename continues in further commits.
 pub const RENAME_AT_ONCE_MAX: usize = 1_000;
-/// Keys of one tenant, those of its users included: all of them go in the commit that deletes it.
+/// Maximum keys per tenant, including its users' keys. The commit that deletes the tenant removes them all.
 pub const KEYS_PER_TENANT_MAX: usize = 1_000;
-/// The longest lifetime of a bearer token that is issued for a key.
+/// Maximum lifetime of a bearer token issued for a key.
 pub const ISSUED_TOKEN_TTL_MAX: Duration = Duration::from_secs(12 * 3600);
-/// Users of one tenant.
+/// Maximum users per tenant.
 pub const USERS_PER_TENANT_MAX: usize = 10_000;
-/// Bytes of the name of an issuer of tokens, and of what it calls somebody.
+/// Maximum length of an external identity's issuer, and of its subject.
 pub const IDENTITY_BYTES_MAX: usize = 255;
 
 // ---- filer, shares between tenants ----
 
-/// Bytes of a share's password.
+/// Maximum length of a share's password.
 pub const SHARE_PASSWORD_BYTES_MAX: usize = 1_024;
 
-// ---- clients of the inner services ----
+// ---- clients of the internal services ----
 
-/// Appends up to this many bytes go as one message from server to server, and are small ones in what is waited for.
+/// Appends up to this size travel between servers as a single message, and use the timeouts for small
+/// appends.
 pub const APPEND_UNARY_BYTES_MAX: usize = MIB;
-/// A volume that could not be written to is not asked for again for this long.
+/// After a failed write, the volume is skipped for this long.
 pub const VOLUME_AVOIDED: Duration = Duration::from_secs(30);
-/// Volumes that are avoided at once.
+/// Maximum number of volumes that are skipped at one time.
 pub const VOLUMES_AVOIDED_MAX: usize = 64;
 
-// ---- gateway, against those who hold on to things ----
+// ---- calls to a Raft group ----
 
-/// A call goes on from member to member of a group for this long before its failure is told.
+/// How long a call keeps trying the members of a Raft group before it fails.
 pub const GROUP_PATIENCE: Duration = Duration::from_secs(8);
-/// A member that says nothing for this long is passed over where there are others.
+/// How long to wait for one member before trying another, if there are others.
 pub const GROUP_TRY: Duration = Duration::from_secs(3);
 
-// ---- consensus, between members ----
+// ---- consensus: between members ----
 
-/// A command that no majority has taken after this long is given up: whether it is done is not known.
+/// A command that has not reached a quorum after this long fails with an unknown outcome.
 pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A learner may become a voter when it lacks no more entries than this.
+/// A learner can be promoted to voter when it lags by at most this many entries.
 pub const RAFT_PROMOTE_LAG_MAX: u64 = 1_000;
-/// A change of members that is not done after this long is given up: whether it is done is not known.
+/// A membership change that has not finished after this long fails with an unknown outcome.
 pub const RAFT_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 // ---- replication ----
 
-/// Servers that hold one volume.
+/// Maximum replicas of a volume.
 pub const REPLICAS_MAX: usize = 16;
-/// A replica that has not synced a batch of small needles within this time has failed.
+/// A replica counts as failed if it does not sync a batch of small needles within this time.
 pub const REPLICATE_TIMEOUT: Duration = Duration::from_secs(4);
-/// A writer gives a volume server up that has not answered a small append within this time: longer than the server
-/// itself waits for its replicas.
+/// How long a writer waits for a volume server to answer a small append. Longer than the server waits for its
+/// replicas.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(9);
-/// The server may wait for a call that is under way to a replica, and then for its own.
+/// The server may have to wait for a replica call already in flight, and then for its own.
 const _: () = assert!(APPEND_TIMEOUT.as_millis() > 2 * REPLICATE_TIMEOUT.as_millis());
-/// A volume server that failed as a replica gets no new volumes for this long.
+/// A volume server that failed as a replica is avoided for new volumes for this long.
 pub const NODE_SUSPECTED: Duration = Duration::from_secs(30);
-/// A volume server whose stream ended counts as gone for new volumes after this long; and one that speaks keeps its id
-/// against another process with the same one until it was silent for this long.
+/// A volume server gets no new volumes once its heartbeat stream has been closed for this long. A server must
+/// also be silent for this long before another process can take over its id.
 pub const HEARTBEAT_GONE: Duration = Duration::from_secs(3);
-/// Names of needles in one page.
+/// Maximum needle names in a page.
 pub const LIST_NEEDLES_PAGE_MAX: usize = 8_192;
-/// After so many failures in a row a repair that is asked for again looks for another server, where there is one; and what no
-/// source could give so often counts as lost.
+/// After this many consecutive failures, requesting the repair again selects another target if there is one.
+/// A needle that no source could supply this many times counts as lost.
 pub const FILL_FAILURES_MAX: u32 = 3;
-/// Volumes that one command makes. Each server has `ACTIVE_VOLUMES_PER_CLASS_MAX` of a class at most.
+/// Maximum volumes created by one command. Each server is also limited to `ACTIVE_VOLUMES_PER_CLASS_MAX`
+/// writable volumes per size class.
 pub const VOLUMES_CREATED_AT_ONCE: usize = 64;
-/// Whoever asks for volumes to be made, or for one to be sealed, waits this long to see it done.
+/// How long a request to create or seal volumes waits for the change to take effect.
 pub const VOLUME_CHANGE_WAIT: Duration = Duration::from_secs(2);
 
 // ---- change feeds ----
 
-/// Changes in one page, unless asked otherwise; at most [`LIST_PAGE_MAX`].
+/// Default number of changes in a page. The maximum is [`LIST_PAGE_MAX`].
 pub const CHANGES_PAGE_DEFAULT: usize = 1_000;
-/// How often a request that waits for a change asks the filers again. The leader may have changed.
+/// Interval at which a long poll for changes queries the filers again, since the leader may have changed.
 pub const CHANGES_WAIT_STEP: Duration = Duration::from_secs(2);
-/// A filer that says nothing for longer is passed over.
+/// A longer wait would make the client give up on the filer and try another.
 const _: () = assert!(CHANGES_WAIT_STEP.as_millis() < GROUP_TRY.as_millis());
-/// Requests of one gateway that wait for changes: as many places are left to others.
+/// Maximum long polls for changes per gateway. The other half of the request permits stays free for other
+/// requests.
 pub const CHANGES_WAITING_MAX: usize = HTTP_REQUESTS_MAX / 2;
-/// Bytes of a place in a feed.
+/// Size of a change-feed cursor.
 pub const CHANGE_CURSOR_BYTES: usize = 16;
 
 // ---- audit log ----
 
-/// Records in one page, unless asked otherwise; at most [`LIST_PAGE_MAX`].
+/// Default number of records in a page. The maximum is [`LIST_PAGE_MAX`].
 pub const AUDIT_PAGE_DEFAULT: usize = 1_000;
-/// Groups of denials that are counted apart, by who asked, for what and why it was refused; beyond them only by the last two.
+/// Maximum groups of denials counted by caller, action and outcome. Further denials are grouped only by
+/// action and outcome.
 pub const AUDIT_DENIALS_MAX: usize = 64;
-/// Bytes of what is kept of a path that was asked for and refused: whoever is refused chooses it.
+/// Length to which the path of a denied request is truncated, since the denied caller controls it.
 pub const AUDIT_DENIED_OBJECT_BYTES_MAX: usize = 128;
 
-// ---- backups of the metadata ----
+// ---- metadata backups ----
 
-/// Bytes of a backup that one call reads.
+/// Bytes of a backup read per call.
 pub const BACKUP_PIECE_BYTES: usize = MIB;
 
-// ---- small contents in the metadata ----
+// ---- staged contents ----
 
-/// The largest content that may be sent with the command that stores it.
+/// Maximum size of a staged content, which travels in the command that stores it.
 pub const STAGE_BYTES_MAX: u32 = 32 * KIB as u32;
-/// A page of a manifest whose chunks are all staged fits an inner message.
+/// A manifest page whose chunks are all staged must fit in an internal message.
 const _: () = assert!(2 * REFS_PER_ROW_MAX * STAGE_BYTES_MAX as usize <= RPC_MESSAGE_BYTES_MAX);
 
-// ---- uploads that take several requests ----
+// ---- resumable uploads ----
 
-/// Such an upload comes in chunks of [`CHUNK_BYTES_MAX`], unless told otherwise: of so many bytes at least …
+/// Minimum chunk size that a resumable upload may choose. The default is [`CHUNK_BYTES_MAX`].
 pub const UPLOAD_PIECE_BYTES_MIN: usize = 256 * KIB;
-/// … and at most.
+/// Maximum chunk size that a resumable upload may choose.
 pub const UPLOAD_PIECE_BYTES_MAX: usize = 64 * MIB;
-/// The chunks as which one is stored are taken by one command.
+/// One command must be able to reference all stored chunks of one upload chunk.
 const _: () = assert!(UPLOAD_PIECE_BYTES_MAX.div_ceil(CHUNK_BYTES_MAX) <= REFS_PER_ROW_MAX);
 /// The longest time that an upload may be kept after its last piece arrived.
 pub const UPLOAD_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-// ---- chunks that end where their content says so ----
+// ---- content-defined chunking ----
 
 /// The smallest content-defined chunk.
 pub const CUT_BYTES_MIN: usize = MIB;
 
-// ---- files made of others ----
+// ---- server-side concatenation ----
 
-/// Files of which one is made at once. One command names them all.
+/// Maximum source files for one composed file. A single command names them all.
 pub const COMPOSED_PARTS_MAX: usize = 256;

@@ -1,9 +1,9 @@
-//! The manifest encoding: what the ETag of a file of more than one chunk is the hash of.
+//! The manifest encoding. The ETag of a file with several chunks is the hash of its manifest's root node.
 //!
-//! A manifest is a tree of nodes with a fan-out of [`MANIFEST_FANOUT`]. Leaves (level 0) list chunks, a node of
-//! level n lists nodes of level n − 1. All nodes but the last of a level are full, and no node is there that has
-//! only one child but would not be needed, so a list of chunks has exactly one tree, whoever builds it and in
-//! whatever pieces it arrived. 1,024 × 1,024 chunks of 8 MiB are 8 TiB in two levels.
+//! A manifest is a tree with a fan-out of [`MANIFEST_FANOUT`]. Leaves (level 0) list chunks, and a node of
+//! level n lists nodes of level n − 1. All nodes of a level but the last are full, and the tree has no more
+//! levels than necessary. A list of chunks therefore has exactly one tree, however it was uploaded. Two
+//! levels cover 8 TiB: 1,024 × 1,024 chunks of 8 MiB.
 //!
 //! ```text
 //!  0        4         5       6        8                16
@@ -13,7 +13,7 @@
 //!    4 bytes    1         1      2 LE       8 LE
 //! ```
 //!
-//! The offset of a child is the sum of the sizes before it. A node's hash is the SHA-256 of its bytes.
+//! A child's offset is the sum of the preceding sizes. A node's hash is the SHA-256 of its encoding.
 
 use sha2::{Digest, Sha256};
 
@@ -26,26 +26,25 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 16;
 const CHILD_BYTES: usize = 40;
 
-/// Bytes that are no node of this version.
+/// The bytes are not a manifest node that this version can decode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeNodeError {
-    /// Not a manifest node at all.
+    /// The header is missing or has the wrong magic number.
     #[error("not a manifest node")]
     NotANode,
-    /// Written by a newer Haystore.
+    /// The node was written by a newer release.
     #[error("manifest node of version {0}; this build reads version {VERSION}")]
     NewerVersion(u8),
-    /// The lengths or sums do not fit.
+    /// The length, count or total size is inconsistent.
     #[error("manifest node is damaged: {0}")]
     Damaged(&'static str),
 }
 
-/// A child of a node: a chunk below a leaf, a node below others.
+/// A child of a node: a chunk if the node is a leaf, otherwise another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Child {
-    /// Its hash.
     pub hash: ContentHash,
-    /// Bytes of the file that it covers.
+    /// Number of file bytes that the child covers.
     pub size: u64,
 }
 
@@ -54,12 +53,12 @@ pub struct Child {
 pub struct Node {
     /// 0 for a leaf.
     pub level: u8,
-    /// Between 1 and [`MANIFEST_FANOUT`].
+    /// Has 1 to [`MANIFEST_FANOUT`] elements.
     pub children: Vec<Child>,
 }
 
 impl Node {
-    /// The bytes that are hashed and stored.
+    /// Returns the bytes that are hashed and stored.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER_BYTES + self.children.len() * CHILD_BYTES);
         out.extend_from_slice(&MAGIC);
@@ -75,10 +74,10 @@ impl Node {
         out
     }
 
-    /// Reads what [`Node::encode`] wrote.
+    /// Decodes the output of [`Node::encode`].
     ///
     /// # Errors
-    /// Says whether it is no node, a newer one, or a damaged one.
+    /// Distinguishes foreign data, a newer version and a corrupt node.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeNodeError> {
         let (header, mut rest) =
             bytes.split_first_chunk::<HEADER_BYTES>().ok_or(DecodeNodeError::NotANode)?;
@@ -107,13 +106,14 @@ impl Node {
         Ok(Self { level, children })
     }
 
-    /// The name of the node.
+    /// The SHA-256 of the node's encoding, which identifies it.
     pub fn hash(&self) -> ContentHash {
         ContentHash(Sha256::digest(self.encode()).into())
     }
 }
 
-/// Builds the root of a manifest from chunks in their order, with one unfinished node a level in memory.
+/// Computes a manifest's root hash from chunks in file order. Keeps only one unfinished node per level in
+/// memory.
 #[derive(Debug, Clone, Default)]
 pub struct RootBuilder {
     levels: Vec<Vec<Child>>,
@@ -122,24 +122,23 @@ pub struct RootBuilder {
 }
 
 impl RootBuilder {
-    /// No chunks yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The next chunk of the file.
+    /// Adds the next chunk of the file.
     pub fn push(&mut self, chunk: Chunk) {
         self.chunks += 1;
         self.bytes += u64::from(chunk.size);
         self.push_at(0, Child { hash: chunk.hash, size: u64::from(chunk.size) });
     }
 
-    /// Chunks so far.
+    /// Number of chunks added so far.
     pub fn chunk_count(&self) -> u64 {
         self.chunks
     }
 
-    /// Bytes so far.
+    /// Total size of the chunks added so far.
     pub fn size(&self) -> u64 {
         self.bytes
     }
@@ -152,7 +151,7 @@ impl RootBuilder {
                 self.levels.push(Vec::new());
             }
             let Some(open) = self.levels.get_mut(level) else { return };
-            // A full node is closed only when another child shows that it is not the root.
+            // Close a full node only when another child arrives, since it might be the root.
             if open.len() < MANIFEST_FANOUT {
                 open.push(child);
                 return;
@@ -163,7 +162,7 @@ impl RootBuilder {
         }
     }
 
-    /// The hash of the root, or `None` where there was no chunk.
+    /// Returns the root hash, or `None` if no chunk was added.
     pub fn finish(mut self) -> Option<ContentHash> {
         let mut level = 0;
         loop {
@@ -180,12 +179,13 @@ impl RootBuilder {
 
 fn close(level: usize, children: Vec<Child>) -> Child {
     let size = children.iter().map(|c| c.size).sum();
-    // Two levels reach 8 TiB; the level never comes near 256.
+    // Two levels cover 8 TiB, so the level always fits in a byte.
     let node = Node { level: level as u8, children };
     Child { hash: node.hash(), size }
 }
 
-/// The `content_hash` of a file: its bytes' hash where it is one chunk or empty, else its manifest's root.
+/// Returns a file's content hash: the hash of its bytes if it has at most one chunk, otherwise its manifest
+/// root.
 pub fn content_hash(chunks: &[Chunk]) -> ContentHash {
     match chunks {
         [] => ContentHash(Sha256::digest([]).into()),
@@ -193,7 +193,7 @@ pub fn content_hash(chunks: &[Chunk]) -> ContentHash {
         many => {
             let mut builder = RootBuilder::new();
             many.iter().for_each(|c| builder.push(*c));
-            // Two chunks or more always have a root.
+            // Two or more chunks always have a root.
             builder.finish().unwrap_or(ContentHash([0; 32]))
         }
     }
@@ -209,7 +209,7 @@ mod tests {
         Chunk { hash: ContentHash(Sha256::digest(n.to_le_bytes()).into()), size: 8 << 20 }
     }
 
-    /// The same tree by the slow, obvious way.
+    /// A simple reference implementation of the tree.
     fn reference_root(chunks: &[Chunk]) -> ContentHash {
         let mut level = 0;
         let mut row: Vec<Child> =
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn golden_root_of_three_levels() {
-        // 1,024 × 1,024 + 1 chunks: the first list that needs a third level.
+        // 1,024 × 1,024 + 1 chunks: the shortest list that needs a third level.
         let mut builder = RootBuilder::new();
         for _ in 0..(1 << 20) + 1 {
             builder.push(Chunk { hash: ContentHash([7; 32]), size: 1 });
@@ -292,7 +292,7 @@ mod tests {
         assert!(matches!(Node::decode(&sum), Err(DecodeNodeError::Damaged(_))));
     }
 
-    /// Makes count and total those of the children that are there.
+    /// Sets the header's count and total size to match the children.
     fn mend(bytes: &mut [u8]) {
         let Some((header, children)) = bytes.split_first_chunk_mut::<HEADER_BYTES>() else { return };
         let sizes = children.as_chunks::<CHILD_BYTES>().0.iter().filter_map(|child| child.last_chunk());

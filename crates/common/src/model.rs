@@ -1,4 +1,4 @@
-//! The nouns that several services speak of. Wire types are converted to these at the edge of each service.
+//! Domain types shared by several services. Each service converts wire types to these at its boundary.
 
 mod codec;
 
@@ -11,60 +11,54 @@ use crate::staged::StagedData;
 
 pub use codec::Codec;
 
-/// What acknowledged means.
+/// The durability of an acknowledged write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
     /// `fdatasync` before every acknowledgement. The default.
     #[default]
     Sync,
-    /// Written, not synced: a power loss may take the last seconds. Named in the status.
+    /// Written but not synced, so a power loss may lose the last few seconds. The status reports this mode.
     Async,
 }
 
-/// Where the bytes of a copy are.
+/// Where a copy's bytes are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
-    /// In a volume, under (needle key, cookie).
+    /// In a volume, as the needle with this cookie.
     Volume {
-        /// Which volume.
         volume: VolumeId,
-        /// The cookie of the needle.
         cookie: Cookie,
     },
-    /// In the metadata themselves, until the packer has stored it in a volume.
+    /// In the metadata itself, until the packer moves it to a volume.
     Staged {
-        /// The Raft group whose metadata it is in. There is one group for now, 0.
+        /// The Raft group that holds it. Currently always 0.
         group: u32,
-        /// Its number among all that were ever staged there.
+        /// Its sequence number among all contents ever staged in that group.
         number: u64,
     },
 }
 
-/// The life of a copy.
+/// The lifecycle state of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyState {
-    /// May be relied on.
+    /// May be referenced.
     Live,
-    /// About to be removed: nothing may rely on it.
+    /// Marked for deletion; must not be referenced.
     Condemned,
-    /// Found damaged when it was read. It may be the only one, so it stays for whoever repairs it, but nothing may
-    /// newly rely on it: the next put of the content brings another.
+    /// A read found it corrupt. It may be the only copy, so it is kept for repair, but it gains no new
+    /// references: the next write of the content stores a new copy.
     Damaged,
 }
 
-/// One needle as the metadata knows it.
+/// The metadata's record of one stored instance of a content, normally a needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
-    /// Its own name.
     pub id: CopyId,
-    /// Where it is.
     pub location: Location,
-    /// How it is coded.
     pub codec: Codec,
-    /// Bytes of data in the needle, after the codec.
+    /// Size of the needle's data, after encoding.
     pub stored_bytes: u32,
-    /// Whether it may be relied on.
     pub state: CopyState,
 }
 
@@ -73,126 +67,123 @@ pub struct Copy {
 pub struct Chunk {
     /// SHA-256 of its bytes.
     pub hash: ContentHash,
-    /// Its bytes, at most [`crate::limits::CHUNK_BYTES_MAX`].
+    /// Size in bytes, at most [`crate::limits::CHUNK_BYTES_MAX`].
     pub size: u32,
 }
 
 /// A chunk and a copy that holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocatedChunk {
-    /// Which number it has in the file, from 0.
+    /// Zero-based index of the chunk in the file.
     pub number: u32,
-    /// Where it begins in the file, in bytes.
+    /// Byte offset of the chunk in the file.
     pub offset: u64,
-    /// The chunk.
     pub chunk: Chunk,
     /// A live copy.
     pub copy: Copy,
-    /// Its data, where they are in no volume yet.
+    /// The copy's data, if it is still staged in the metadata.
     pub staged: Option<StagedData>,
-    /// What opens the copy, where it is encrypted.
+    /// The key material, if the copy is encrypted.
     pub lock: Option<Box<Lock>>,
 }
 
-/// What stands at a path.
+/// The type of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EntryKind {
-    /// Bytes.
+    /// A regular file.
     File,
-    /// Other entries.
+    /// A directory.
     Directory,
-    /// A name for something in the tree of another tenant.
+    /// A link to an entry in another tenant's tree.
     Symlink,
-    /// A shared namespace, which several tenants use together.
+    /// The mount point of a namespace that several tenants share.
     Mount,
 }
 
-/// Something in the tree of a tenant that a link leads to.
+/// The target of a link: a path in a tenant's tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTarget {
-    /// Whose tree it is.
+    /// The tenant that owns the tree.
     pub tenant: TenantId,
-    /// The name of that tenant.
     pub tenant_name: String,
-    /// The path inside that tree.
+    /// The path within that tree.
     pub path: String,
 }
 
-/// What a caller may know of an entry.
+/// The attributes of an entry that are visible to callers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryInfo {
-    /// 128 bits, never used again.
+    /// A 128-bit id that is never reused.
     pub id: EntryId,
-    /// The path inside the tenant's tree: no slash in front; a directory's ends in one.
+    /// The path within the tenant's tree, without a leading slash. A directory's path ends in a slash.
     pub path: String,
-    /// File, directory or link.
     pub kind: EntryKind,
-    /// Bytes of the file; 0 for a directory or a link.
+    /// File size in bytes; 0 for a directory or a link.
     pub size: u64,
-    /// The hash of its bytes or of its manifest's root; `None` for a directory or a link.
+    /// The hash of the file's bytes or of its manifest root; `None` for a directory or a link.
     pub content_hash: Option<ContentHash>,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     pub modified_ms: u64,
-    /// As the writer gave it.
+    /// As supplied by the writer.
     pub content_type: Option<String>,
-    /// As the writer gave it: lower-case names, in the order of names.
+    /// As supplied by the writer, with lower-case names and sorted by name.
     pub user_metadata: Vec<(String, String)>,
-    /// The chunk list of a file of more than one chunk.
+    /// The manifest, if the file has more than one chunk.
     pub manifest: Option<ManifestId>,
-    /// How many chunks the file has.
     pub chunk_count: u32,
-    /// Of a link, where it leads, if the caller may know. Of what was found by way of one, where it really stands.
+    /// For a link, its target, if the caller may see it. For an entry reached through a link, its real
+    /// location.
     pub link: Option<Box<LinkTarget>>,
 }
 
-/// Who acts, as the filer found it behind a token.
+/// The caller that the filer identified from a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Principal {
-    /// Which principal.
     pub id: PrincipalId,
-    /// Whose tree its paths name.
+    /// The tenant whose tree the caller's paths refer to.
     pub tenant: TenantId,
-    /// Whether it administers the cluster.
+    /// Whether the caller is a cluster administrator.
     pub administrator: bool,
 }
 
-/// What a volume is for. Contents of the two sizes never share a volume (TRAPS: growing files sync slower).
+/// The size of the contents that a volume holds. Small and large contents never share a volume, because a
+/// growing file syncs more slowly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SizeClass {
-    /// Contents up to [`crate::limits::SMALL_CONTENT_BYTES_MAX`], into space zeroed ahead.
+    /// Contents up to [`crate::limits::SMALL_CONTENT_BYTES_MAX`], written into preallocated space.
     Small,
-    /// Large chunks; the file grows.
+    /// Larger chunks, which extend the file.
     Large,
 }
 
-/// Whether a volume takes appends.
+/// Whether a volume accepts appends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeState {
-    /// Decided by the masters, not yet there on its servers.
+    /// Allocated by the masters, but not yet created on its servers.
     Creating,
-    /// Takes appends of its epoch.
+    /// Accepts appends that carry its epoch.
     Writable,
-    /// Takes none.
+    /// Accepts no appends.
     Sealed,
 }
 
 /// One volume of a write lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeasedVolume {
-    /// Which volume.
     pub volume: VolumeId,
     /// The epoch that appends must carry.
     pub epoch: Epoch,
-    /// Which contents it takes.
+    /// The size class of contents that it accepts.
     pub class: SizeClass,
-    /// Addresses, the primary first.
+    /// Addresses of the replicas, primary first.
     pub replicas: Vec<String>,
 }
 
-/// Order-free digest of a volume server's volumes: by it a master sees whether it knows what the server has.
+/// An order-independent digest of a volume server's volumes. A master uses it to check that its view of the
+/// server is current.
 pub fn volumes_digest(volumes: impl IntoIterator<Item = (VolumeId, Epoch, VolumeState)>) -> u64 {
     volumes.into_iter().fold(0, |sum, (volume, epoch, state)| {
         let state = match state {
@@ -200,7 +191,8 @@ pub fn volumes_digest(volumes: impl IntoIterator<Item = (VolumeId, Epoch, Volume
             VolumeState::Writable => 2,
             VolumeState::Sealed => 3,
         };
-        // A sum of well-mixed numbers: order-free, and no volume hides another as in an exclusive or.
+        // A sum of well-mixed values is order-independent, and unlike with XOR, equal values do not cancel
+        // out.
         let mixed = mix(mix(mix(u64::from(volume.0)) ^ epoch.0) ^ state);
         sum.wrapping_add(mixed)
     })

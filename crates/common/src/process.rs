@@ -1,14 +1,14 @@
-//! What the process takes of the machine, and may take.
+//! Resource usage and limits of this process.
 
 use std::fs;
 
 use metrics::gauge;
 use rustix::process::{Resource, getrlimit};
 
-/// Ticks a second in /proc/PID/stat: fixed in Linux' interface to user space.
+/// Clock ticks per second in /proc/PID/stat, fixed by the Linux ABI.
 const TICKS_PER_S: f64 = 100.0;
 
-/// How many files a database may keep open: `wanted`, but no more than a quarter of what this process may have.
+/// The number of files that a database may keep open: `wanted`, capped at a quarter of the process's limit.
 pub fn open_files_of_database(wanted: u16) -> u16 {
     share_of(getrlimit(Resource::Nofile).current, wanted)
 }
@@ -17,7 +17,7 @@ fn share_of(allowed: Option<u64>, wanted: u16) -> u16 {
     wanted.min(u16::try_from(allowed.unwrap_or(u64::MAX) / 4).unwrap_or(u16::MAX))
 }
 
-/// Sets the process gauges. Reads files: not for async threads.
+/// Updates the process gauges. Reads files, so it must not run on an async thread.
 pub fn observe() {
     if let Some(seconds) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(cpu_seconds) {
         gauge!("process_cpu_seconds_total").set(seconds);
@@ -38,18 +38,18 @@ pub fn observe() {
     }
 }
 
-/// Memory of this process that is no file's, in bytes: heap and stacks. Cheap, and on some kernels off by a few pages for each
-/// thread.
+/// The process's anonymous memory (heap and stacks), in bytes. Cheap, but on some kernels off by a few pages
+/// per thread.
 pub fn anonymous_bytes() -> Option<u64> {
     bytes_of(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:").map(|bytes| bytes as u64)
 }
 
-/// The same, counted page by page: exact, and some milliseconds for each GiB.
+/// Like `anonymous_bytes`, but exact. It walks the page tables, which takes a few milliseconds per GiB.
 pub fn anonymous_bytes_counted() -> Option<u64> {
     bytes_of(&fs::read_to_string("/proc/self/smaps_rollup").ok()?, "Anonymous:").map(|bytes| bytes as u64)
 }
 
-/// User and system time; the name in parentheses may hold anything.
+/// Parses user plus system time. The process name in parentheses may contain any character.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, after) = stat.rsplit_once(')')?;
     let mut fields = after.split_ascii_whitespace().skip(11);
@@ -58,7 +58,7 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     Some((user + system) / TICKS_PER_S)
 }
 
-/// A field that is told in KiB.
+/// Parses a field given in KiB, and returns bytes.
 fn bytes_of(text: &str, field: &str) -> Option<f64> {
     let line = text.lines().find_map(|l| l.strip_prefix(field))?;
     let kib: f64 = line.split_ascii_whitespace().next()?.parse().ok()?;
@@ -89,7 +89,7 @@ mod tests {
         let before = anonymous_bytes_counted().unwrap();
         let used = std::hint::black_box(vec![1_u8; 64 << 20]);
         let grown = anonymous_bytes_counted().unwrap().saturating_sub(before);
-        // Other tests of this process allocate and free meanwhile.
+        // Other tests in this process allocate and free memory concurrently.
         assert!(grown > 32 << 20 && anonymous_bytes().unwrap() > 32 << 20, "{grown} for {}", used.len());
     }
 }

@@ -1,4 +1,4 @@
-//! Randomness comes in from outside, for the same reason as time.
+//! The randomness interface. Like time, randomness is passed in so that decisions are reproducible.
 
 use std::sync::Arc;
 
@@ -6,26 +6,22 @@ use parking_lot::Mutex;
 use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng, TryRng};
 
-/// A source of random bits, good enough for tokens when it is the system's.
+/// A source of random bits. Only the system implementation is suitable for tokens.
 pub trait Random: Send + Sync + 'static {
-    /// Fills `bytes`.
     fn fill(&self, bytes: &mut [u8]);
 
-    /// 128 random bits.
     fn u128(&self) -> u128 {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);
         u128::from_be_bytes(bytes)
     }
 
-    /// 64 random bits.
     fn u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
         u64::from_be_bytes(bytes)
     }
 
-    /// 32 random bits.
     fn u32(&self) -> u32 {
         let mut bytes = [0; 4];
         self.fill(&mut bytes);
@@ -33,17 +29,16 @@ pub trait Random: Send + Sync + 'static {
     }
 }
 
-/// A source that many hold.
 pub type SharedRandom = Arc<dyn Random>;
 
-/// Seeds itself from the kernel; unpredictable.
+/// An unpredictable generator seeded by the kernel.
 pub struct SystemRandom(Mutex<StdRng>);
 
 impl SystemRandom {
-    /// A generator seeded by the kernel (`getrandom`).
+    /// Creates a generator seeded with `getrandom`.
     ///
     /// # Errors
-    /// When the kernel gives no randomness: nothing that makes tokens may start then.
+    /// Fails if the kernel provides no randomness. A service that creates tokens must then not start.
     pub fn shared() -> std::io::Result<SharedRandom> {
         let mut seed = <StdRng as SeedableRng>::Seed::default();
         SysRng.try_fill_bytes(&mut seed).map_err(std::io::Error::other)?;
@@ -57,11 +52,10 @@ impl Random for SystemRandom {
     }
 }
 
-/// The same numbers for the same seed, for tests and simulations. Never for tokens.
+/// A deterministic generator for tests and simulations. Never use it for tokens.
 pub struct SeededRandom(Mutex<StdRng>);
 
 impl SeededRandom {
-    /// A repeatable source.
     pub fn shared(seed: u64) -> SharedRandom {
         Arc::new(Self(Mutex::new(StdRng::seed_from_u64(seed))))
     }

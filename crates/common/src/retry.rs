@@ -1,22 +1,23 @@
-//! When to try again, as a decision: how often, after how long.
+//! Retry policy: computes whether and when to retry, without sleeping.
 
 use std::time::Duration;
 
 use crate::random::Random;
 
-/// Exponential backoff with full jitter and an end.
+/// Exponential backoff with a limited number of attempts. Jitter shortens each delay by up to half.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Tries in all, the first one included.
+    /// Total number of attempts, including the first.
     pub attempts_max: u32,
-    /// The first pause; each further one is twice as long.
+    /// The delay before the first retry. It doubles with each further retry.
     pub pause_first: Duration,
-    /// No pause is longer.
+    /// Upper bound of the delay.
     pub pause_max: Duration,
 }
 
 impl RetryPolicy {
-    /// The pause before try number `attempt` (the first retry is 1), or `None` when it is time to give up.
+    /// Returns the delay before retry number `attempt`, counting from 1, or `None` if the attempts are
+    /// exhausted.
     pub fn pause(&self, attempt: u32, random: &dyn Random) -> Option<Duration> {
         if attempt >= self.attempts_max {
             return None;

@@ -1,11 +1,11 @@
-//! The data of a needle that is in no volume yet, with its checksum: as it stands in commands, rows and messages.
+//! Staged data: a needle's data that is not in a volume yet, as it appears in commands, rows and messages.
 
 use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Data and the checksum that whoever had them first made of them. It is looked at by those who use the data, as that of a needle is.
+/// Data with an end-to-end checksum, computed at its origin and verified by its consumers, like a needle's.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedData {
     #[serde(with = "as_bytes")]
@@ -14,28 +14,28 @@ pub struct StagedData {
 }
 
 impl StagedData {
-    /// Data that are whole.
+    /// Wraps data that is known to be intact, and computes its checksum.
     pub fn new(data: Bytes) -> Self {
         let crc32c = crc32c::crc32c(&data);
         Self { data, crc32c }
     }
 
-    /// Data as they came, and the checksum that came with them.
+    /// Wraps received data and its checksum, without verifying them.
     pub fn received(data: Bytes, crc32c: u32) -> Self {
         Self { data, crc32c }
     }
 
-    /// The data, if they are what they were.
+    /// Returns the data if it matches the checksum.
     pub fn whole(&self) -> Option<&Bytes> {
         (crc32c::crc32c(&self.data) == self.crc32c).then_some(&self.data)
     }
 
-    /// Bytes of data. No needle has more than fit into 32 bits.
+    /// Length of the data in bytes. A needle's length always fits in 32 bits.
     pub fn length(&self) -> u32 {
         u32::try_from(self.data.len()).unwrap_or(u32::MAX)
     }
 
-    /// The data, whole or not, and the checksum.
+    /// Returns the data and the checksum, without verifying them.
     pub fn into_parts(self) -> (Bytes, u32) {
         (self.data, self.crc32c)
     }
@@ -43,12 +43,12 @@ impl StagedData {
 
 impl fmt::Debug for StagedData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Without what is people's own.
+        // Omit the bytes, which are user data.
         write!(f, "StagedData({} bytes)", self.data.len())
     }
 }
 
-/// Bytes as one piece. By itself serde takes them one by one.
+/// Serializes `Bytes` as one byte string. By default serde would process it byte by byte.
 mod as_bytes {
     use std::fmt;
 

@@ -1,7 +1,9 @@
-//! Structured logs on stderr. Secrets never enter: tokens and keys have no `Debug` that shows them.
+//! Structured logging to stderr. Tokens and keys cannot leak into logs, because they have no `Debug` output
+//! that shows them.
 //!
-//! Every line that is written while a request is worked on carries its id. It is asked for when a line is written
-//! and not kept in a span: spans for every request and inner call took several percent of a small read's instructions.
+//! Every line logged while handling a request carries the request id. The id is looked up when the line is
+//! written. Keeping it in a span per request and internal call cost several percent of a small read's
+//! instructions.
 
 use std::fmt;
 
@@ -13,25 +15,24 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// What is logged unless `HAY_LOG` says otherwise. openraft tells its whole inner life at `info`.
+/// The filter used when `HAY_LOG` is not set. openraft is too verbose at `info`.
 fn usual() -> Targets {
     Targets::new().with_default(LevelFilter::INFO).with_target("openraft", LevelFilter::WARN)
 }
 
-/// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Tells the request that the running task works for.
+/// Returns the id of the request that the current task is handling.
 pub type CurrentRequest = fn() -> Option<String>;
 
-/// Starts logging for the process. `HAY_LOG` holds the filter, as in `hay_filer=debug,info`. Does nothing where a
-/// subscriber is already there.
+/// Initializes logging for the process, with the filter in `HAY_LOG`, such as `hay_filer=debug,info`. Does
+/// nothing if a subscriber is already installed.
 pub fn start(format: LogFormat, request: CurrentRequest) {
     let asked = std::env::var("HAY_LOG").ok().map(|filter| filter.parse::<Targets>());
     let not_understood = asked.as_ref().is_some_and(Result::is_err);
@@ -60,7 +61,7 @@ pub fn start(format: LogFormat, request: CurrentRequest) {
     }
 }
 
-/// Puts the request's id into lines that another format makes.
+/// Wraps another formatter and adds the request id to its lines.
 struct WithRequest<F> {
     inner: F,
     insert: fn(&str, &str) -> String,
@@ -95,7 +96,7 @@ fn after_time(line: &str, id: &str) -> String {
 
 fn as_first_member(line: &str, id: &str) -> String {
     match line.strip_prefix('{') {
-        // An id is letters and digits: nothing to escape.
+        // Ids are alphanumeric and need no escaping.
         Some(rest) => format!("{{\"request_id\":\"{id}\",{rest}"),
         None => line.to_owned(),
     }

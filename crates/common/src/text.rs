@@ -1,7 +1,7 @@
 //! Display of text that users supplied.
 
-/// A stored or local name as a terminal may show it: control characters are spelled out, so that no name can
-/// steer the terminal.
+/// Escapes control characters in a stored or local name, so that printing it cannot inject terminal escape
+/// sequences.
 pub fn shown(name: &str) -> String {
     if name.chars().any(char::is_control) {
         return name.chars().flat_map(spell).collect();

@@ -1,28 +1,25 @@
-//! Sizes and durations as people write and read them.
+//! Parses and formats human-readable sizes, durations and times.
 
 use std::time::Duration;
 
-/// A text that is no size or duration.
+/// The text is not a valid size, duration, date or timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
-    /// Not a size.
     #[error("{0:?} is not a size: write 4096, 4KiB, 64MiB or 2GiB")]
     Size(String),
-    /// Not a duration.
     #[error("{0:?} is not a duration: write 500ms, 60s, 5m, 12h, 14d or a number of seconds")]
     Duration(String),
-    /// Not a day.
     #[error("{0:?} is no day: write 2026-01-31")]
     Day(String),
-    /// Not a moment.
     #[error("{0:?} is no moment: write 2026-01-31 or 2026-01-31T08:15:30Z")]
     Moment(String),
 }
 
-/// Bytes, from `4096`, `4KiB`, `64MiB` (powers of 1,024) or `4kB`, `64MB` (powers of 1,000).
+/// Parses a size in bytes, such as `4096`, `4KiB`, `64MiB` (powers of 1,024) or `4kB`, `64MB` (powers of
+/// 1,000).
 ///
 /// # Errors
-/// When the text is no such size, or the size does not fit 64 bits.
+/// Fails if the text is malformed or the size overflows 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let wrong = || UnitError::Size(text.to_owned());
     let trimmed = text.trim();
@@ -44,10 +41,7 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     number.checked_mul(factor).ok_or_else(wrong)
 }
 
-/// A duration, from `500ms`, `60s`, `5m`, `1h`, `14d` or a number of seconds.
-///
-/// # Errors
-/// When the text is no such duration.
+/// Parses a duration, such as `500ms`, `60s`, `5m`, `1h` or `14d`. A bare number means seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     let wrong = || UnitError::Duration(text.to_owned());
     let trimmed = text.trim();
@@ -65,26 +59,23 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     number.checked_mul(ms_per_unit).map(Duration::from_millis).ok_or_else(wrong)
 }
 
-/// A moment in milliseconds since 1970, from `2026-01-31` (its begin in UTC) or `2026-01-31T08:15:30Z`.
+/// Parses `2026-01-31` (midnight UTC) or `2026-01-31T08:15:30Z` into Unix time in milliseconds.
 ///
 /// # Errors
-/// When the text is no such moment, or one before 1970.
+/// Fails if the text is malformed or the time is before 1970.
 pub fn parse_moment(text: &str) -> Result<u64, UnitError> {
     let whole = if text.contains(['T', 't', ' ']) { text.to_owned() } else { format!("{text}T00:00:00Z") };
     let moment = whole.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
     moment.ok_or_else(|| UnitError::Moment(text.to_owned()))
 }
 
-/// A day, as in `2026-01-31`, as it was written.
-///
-/// # Errors
-/// When the text is no such day.
+/// Validates a date of the form `2026-01-31` and returns it unchanged.
 pub fn parse_day(text: &str) -> Result<String, UnitError> {
     let is_day = text.parse::<jiff::civil::Date>().is_ok() && text.len() == "2026-01-31".len();
     if is_day { Ok(text.to_owned()) } else { Err(UnitError::Day(text.to_owned())) }
 }
 
-/// A size for people: `4.0 KiB`, `2.1 GiB`.
+/// Formats a size for display, such as `4.0 KiB` or `2.1 GiB`.
 pub fn show_bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
@@ -100,13 +91,13 @@ pub fn show_bytes(bytes: u64) -> String {
     if name == "B" { format!("{bytes} B") } else { format!("{value:.1} {name}") }
 }
 
-/// A moment in milliseconds since 1970, for people.
+/// Formats Unix time in milliseconds for display.
 pub fn show_time(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| "-".to_owned(), |time| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string())
 }
 
-/// A span of time for people, in whole units: `34 min`, `2 h`.
+/// Formats a duration for display in a single unit, such as `34 min` or `2 h`.
 pub fn show_span(ms: u64) -> String {
     let units = [(24 * 3_600_000, "d"), (3_600_000, "h"), (60_000, "min")];
     let fits = units.into_iter().find(|(unit, _)| ms >= 2 * unit || ms == *unit);
@@ -114,7 +105,7 @@ pub fn show_span(ms: u64) -> String {
     format!("{} {name}", ms / unit)
 }
 
-/// A number with its noun in the right number.
+/// Formats a count with the singular or plural noun.
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }

@@ -1,4 +1,5 @@
-//! What was refused, counted: a flood is one record for each who caused it, and not one for each request.
+//! Aggregates denied requests, so that a flood produces one audit record per caller instead of one per
+//! request.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +8,19 @@ use serde::{Deserialize, Serialize};
 use super::{Action, Outcome};
 use crate::limits::{AUDIT_DENIALS_MAX, AUDIT_DENIED_OBJECT_BYTES_MAX};
 
-/// Something that was refused, and how often.
+/// The denied requests that share a caller, action and outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Denied<W> {
-    /// To whom; `None`: to nobody who is known, or to those who came when too many others had.
+    /// The caller. `None` if it is unknown, or if too many distinct callers were already being counted.
     pub who: Option<W>,
-    /// What they wanted.
     pub action: Action,
-    /// Why.
     pub outcome: Outcome,
-    /// How often.
     pub count: u64,
-    /// What the first of them was about; cut where it is long.
+    /// The object of the first of these requests, truncated if it is long.
     pub object: String,
 }
 
-/// Counts what is refused until somebody writes it down, which is done once a minute. However much that is, it takes bounded memory.
+/// Counts denials in bounded memory until they are written to the audit log, which happens once a minute.
 #[derive(Debug, Clone)]
 pub struct Denials<W>(BTreeMap<(Option<W>, Action, Outcome), (u64, String)>);
 
@@ -33,13 +31,13 @@ impl<W: Ord> Default for Denials<W> {
 }
 
 impl<W: Ord> Denials<W> {
-    /// Counts something that was refused.
+    /// Counts one denied request.
     pub fn note(&mut self, who: Option<W>, (action, outcome): (Action, Outcome), object: &str) {
         let object = front(object, AUDIT_DENIED_OBJECT_BYTES_MAX);
         self.add(who, (action, outcome), 1, object);
     }
 
-    /// Takes out all that was counted.
+    /// Removes and returns all counts.
     pub fn take(&mut self) -> Vec<Denied<W>> {
         let counted = std::mem::take(&mut self.0).into_iter();
         let denied =
@@ -47,14 +45,13 @@ impl<W: Ord> Denials<W> {
         counted.map(denied).collect()
     }
 
-    /// Counts once more what could not be written down.
+    /// Restores counts that could not be written to the audit log.
     pub fn put_back(&mut self, denied: Vec<Denied<W>>) {
         for Denied { who, action, outcome, count, object } in denied {
             self.add(who, (action, outcome), count, &object);
         }
     }
 
-    /// Whether there is nothing to write down.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -62,14 +59,14 @@ impl<W: Ord> Denials<W> {
     fn add(&mut self, who: Option<W>, (action, outcome): (Action, Outcome), count: u64, object: &str) {
         let mut key = (who, action, outcome);
         if self.0.len() >= AUDIT_DENIALS_MAX && !self.0.contains_key(&key) {
-            // There are few such keys: one for each thing that can be wanted, and why it is refused.
+            // Keys without a caller are few: one for each action and outcome.
             key.0 = None;
         }
         self.0.entry(key).or_insert_with(|| (0, object.to_owned())).0 += count;
     }
 }
 
-/// The front of a text, whole characters up to so many bytes.
+/// Truncates `text` to at most `bytes_max` bytes, at a character boundary.
 fn front(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {

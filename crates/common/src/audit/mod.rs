@@ -1,17 +1,18 @@
-//! The audit log: what was done and what was refused, in chains that show when somebody meddled with them.
+//! The audit log: tamper-evident hash chains that record operations and denied requests.
 //!
-//! Each tenant has a chain for each [`Stream`], and so has the cluster itself. Records of a chain are numbered from 1, without gaps, and each
-//! is linked to the one before it:
+//! Each tenant, and the cluster itself, has one chain per [`Stream`]. A chain's records are numbered from 1
+//! without gaps, and each is linked to its predecessor:
 //!
 //! ```text
 //! record = version (1) ‖ postcard of [`Record`]
-//! hash   = SHA-256(hash of the record before ‖ record)
+//! hash   = SHA-256(previous hash ‖ record)
 //!
-//! in the place of the first one's: SHA-256("haystore audit" ‖ tenant (16) ‖ stream (1))
+//! previous hash of the first record: SHA-256("haystore audit" ‖ tenant (16) ‖ stream (1))
 //! ```
 //!
-//! What is hashed is what is kept: nobody who verifies encodes anything anew. Whoever changes a record has to write all anew that come after it,
-//! and then the end of the chain is not the one that was noted elsewhere: see [`Head`].
+//! The stored bytes are the hashed bytes, so verification never re-encodes a record. An attacker who changes
+//! a record must rewrite all later ones, and the chain then no longer matches a [`Head`] that was saved
+//! elsewhere.
 
 mod denials;
 #[cfg(test)]
@@ -31,42 +32,43 @@ use crate::ids::{EntryId, PrincipalId, TenantId};
 pub use denials::{Denials, Denied};
 pub use verify::{Fault, Noted, Verifier};
 
-/// In the place of a tenant where the cluster itself is meant. No tenant has this id: theirs are random.
+/// The tenant id used for the cluster's own chains. Tenant ids are random, so no tenant has it.
 pub const CLUSTER: TenantId = TenantId(Uuid::nil());
 
-/// The version of the encoding that is written.
+/// The encoding version of new records.
 const VERSION: u8 = 1;
 
-/// What a chain is about. Streams are apart, so that a flood in one takes no place from another.
+/// The category of an audit chain. Streams are separate so that a flood in one cannot displace the records of
+/// another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 pub enum Stream {
-    /// What was done.
+    /// Administrative actions.
     Deeds = 0,
-    /// What was refused.
+    /// Requests that were denied.
     Denials = 1,
-    /// Whom tenants let into their trees: permissions, users, their keys and groups.
+    /// Changes of access to a tenant's tree: permissions, users, their keys and groups.
     Permissions = 2,
-    /// What tenants share by references, and who imports it.
+    /// Shares that tenants create, and their imports.
     Shares = 3,
-    /// What others read in a tenant's tree.
+    /// Reads of a tenant's tree by other tenants.
     Guests = 4,
-    /// What others change there, which they may do as often as they like.
+    /// Changes to a tenant's tree by other tenants, which may be arbitrarily frequent.
     GuestChanges = 5,
 }
 
 impl Stream {
-    /// All of them, in their order.
+    /// All streams, in numeric order.
     pub const ALL: [Self; 6] =
         [Self::Deeds, Self::Denials, Self::Permissions, Self::Shares, Self::Guests, Self::GuestChanges];
 
-    /// The stream of a number.
+    /// Returns the stream with this number.
     pub fn of(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|stream| *stream as u8 == number)
     }
 
-    /// What people call it.
+    /// The name shown to users.
     pub fn name(self) -> &'static str {
         match self {
             Self::Deeds => "deeds",
@@ -79,163 +81,158 @@ impl Stream {
     }
 }
 
-/// One chain of records.
+/// Identifies a chain of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Chain {
-    /// Whose it is; [`CLUSTER`]: that of the cluster itself.
+    /// The owning tenant, or [`CLUSTER`] for the cluster's own chains.
     pub tenant: TenantId,
-    /// What it is about.
     pub stream: Stream,
 }
 
-/// What somebody did, or wanted to do.
+/// The operation that was performed or attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Made a tenant.
+    /// Created a tenant.
     CreateTenant,
-    /// Ended a tenant, with all that it had.
+    /// Deleted a tenant and all its data.
     DeleteTenant,
-    /// Made a key of a tenant.
+    /// Created a key for a tenant.
     CreateKey,
-    /// Revoked a key of a tenant.
+    /// Revoked a tenant's key.
     RevokeKey,
-    /// Said what a tenant may use.
+    /// Set a tenant's quota.
     SetQuota,
-    /// Began a backup of the metadata.
+    /// Started a metadata backup.
     BeginBackup,
-    /// Let a backup of the metadata go.
+    /// Released a metadata backup.
     ReleaseBackup,
-    /// Something that only administrators may.
+    /// An operation restricted to administrators.
     Administer,
-    /// Read in a tree.
+    /// Read from a tree.
     Read,
-    /// Changed a tree.
+    /// Modified a tree.
     Write,
-    /// Let others import something.
+    /// Created a share for other tenants to import.
     CreateShare,
-    /// Ended that.
+    /// Revoked a share.
     RevokeShare,
-    /// Imported what another tenant shares.
+    /// Imported another tenant's share.
     ImportShare,
-    /// Let others do something in a tree.
+    /// Granted a permission in a tree.
     GrantPermission,
-    /// Took that back.
+    /// Revoked a permission.
     RevokePermission,
-    /// Made a link into the tree of another tenant.
+    /// Created a link into another tenant's tree.
     CreateLink,
-    /// Made a user of a tenant.
+    /// Created a user in a tenant.
     CreateUser,
-    /// Removed a user with all his keys.
+    /// Deleted a user and all the user's keys.
     DeleteUser,
-    /// Said what a user is to his tenant.
+    /// Set a user's role in the tenant.
     SetRole,
-    /// Made a group of users.
+    /// Created a group of users.
     CreateGroup,
-    /// Removed a group. Its members stay.
+    /// Deleted a group. Its members are not deleted.
     DeleteGroup,
-    /// Put somebody into a group.
+    /// Added a member to a group.
     AddMember,
-    /// Took somebody out of a group.
+    /// Removed a member from a group.
     RemoveMember,
-    /// Gave a key another secret.
+    /// Replaced a key's secret.
     RotateKey,
-    /// Closed a tenant for the time being.
+    /// Suspended a tenant.
     SuspendTenant,
-    /// Opened it again.
+    /// Resumed a suspended tenant.
     ResumeTenant,
-    /// Gave a tenant another name.
+    /// Renamed a tenant.
     RenameTenant,
-    /// Said what an issuer of tokens calls a user.
+    /// Linked a user to an identity at an external token issuer.
     AddIdentity,
-    /// Took that back.
+    /// Unlinked a user from an external identity.
     RemoveIdentity,
-    /// Said how tenants are charged.
+    /// Set the charging policy.
     SetCharging,
-    /// Made a shared namespace.
+    /// Created a shared namespace.
     CreateNamespace,
-    /// Ended a shared namespace, with all that was in it.
+    /// Deleted a shared namespace and all its contents.
     DeleteNamespace,
-    /// Had a tenant belong to a shared namespace, asked it to, or said what it may do there.
+    /// Added or invited a tenant to a shared namespace, or changed its rights there.
     JoinNamespace,
-    /// Had a tenant belong to a shared namespace no longer.
+    /// Removed a tenant from a shared namespace.
     LeaveNamespace,
-    /// Said how contents are kept that come to a directory.
+    /// Set a directory's encryption policy.
     SetEncryption,
-    /// Said how files are cut that come to a directory.
+    /// Set a directory's chunking policy.
     SetChunking,
 }
 
-/// What came of it.
+/// The result of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was done.
+    /// The operation was performed.
     Done,
-    /// It was refused: nobody knows the token.
+    /// Denied: the token is unknown.
     Unauthenticated,
-    /// It was refused: whoever asked may not do this.
+    /// Denied: the caller lacks permission.
     Forbidden,
 }
 
-/// What a record tells. A secret is never in it.
+/// The payload of an audit record. It never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Who; `None` where that is not known, or it was the program itself.
+    /// The caller. `None` if it is unknown, or if the server acted on its own.
     pub principal: Option<PrincipalId>,
-    /// Did what.
     pub action: Action,
-    /// To what: a path, the name of a tenant or of a key, the id of a backup.
+    /// The target: a path, a tenant or key name, or a backup id.
     pub object: String,
-    /// The entry that stood at a path.
+    /// The entry that was at the path.
     pub entry: Option<EntryId>,
-    /// What else there is to say, for people.
+    /// Additional human-readable information.
     pub detail: String,
-    /// What came of it.
     pub outcome: Outcome,
-    /// How often: more than once only for what was refused.
+    /// Number of occurrences. Exceeds 1 only for denials.
     pub count: u64,
-    /// The request that it came with.
+    /// The id of the request that caused the event.
     pub request: Option<u64>,
-    /// The tenant of whoever did it, or that it was done to, where that is not the one of the chain.
+    /// The caller's tenant or the affected tenant, if it differs from the chain's tenant.
     pub other: Option<TenantId>,
 }
 
 /// One record of a chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Of which chain.
     pub chain: Chain,
-    /// From 1, without gaps.
+    /// Position in the chain, starting at 1, without gaps.
     pub number: u64,
-    /// When, in ms since 1970. Never before that of the record before it.
+    /// Unix time in milliseconds. Never earlier than that of the previous record.
     pub ms: u64,
-    /// What happened.
     pub event: Event,
 }
 
-/// Bytes that are no record of this version.
+/// The bytes are not a record that this version can decode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeRecordError {
-    /// Written by a newer program.
+    /// The record was written by a newer release.
     #[error("an audit record of version {0}; this program reads version {VERSION}: use the newer program")]
     NewerVersion(u8),
-    /// Not what was written.
+    /// The record is corrupt.
     #[error("the audit record is damaged")]
     Damaged,
 }
 
 impl Record {
-    /// The bytes that are hashed and kept.
+    /// Returns the bytes that are hashed and stored.
     pub fn encode(&self) -> Vec<u8> {
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Cannot fail: the output is a `Vec`, and postcard supports all of these types.
         postcard::to_extend(self, vec![VERSION]).unwrap_or_default()
     }
 
-    /// Reads what [`Record::encode`] wrote.
+    /// Decodes the output of [`Record::encode`].
     ///
     /// # Errors
-    /// Says whether it is damaged or newer.
+    /// Distinguishes a corrupt record from one of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeRecordError> {
         match bytes.split_first() {
             Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
@@ -248,17 +245,18 @@ impl Record {
     }
 }
 
-/// SHA-256 of a record and all that came before it.
+/// SHA-256 over a record and, through chaining, all earlier records.
 pub type Hash = [u8; 32];
 
-/// A record as it is kept.
+/// A record in its stored form, with the hashes that link it into its chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
-    /// The hash of the record before it. It follows from that one, and tells which of two was changed where they do not fit.
+    /// The previous record's hash. It is redundant, but shows which of two records was changed when they do
+    /// not match.
     pub before: Hash,
-    /// Its own.
+    /// This record's hash.
     pub hash: Hash,
-    /// See [`Record::encode`].
+    /// The output of [`Record::encode`].
     pub record: Vec<u8>,
 }
 
@@ -266,24 +264,24 @@ fn hash_of(before: &Hash, record: &[u8]) -> Hash {
     Sha256::new().chain_update(before).chain_update(record).finalize().into()
 }
 
-/// Where a chain ends, or ended once. Whoever noted one elsewhere finds out whether the chain still has that record, with all before it as they
-/// were.
+/// The current or a past end of a chain. A head saved elsewhere can later prove that the chain still contains
+/// that record and that all earlier records are unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// The number of its last record; 0 before the first.
+    /// The number of the last record, or 0 for an empty chain.
     pub number: u64,
-    /// The hash of that.
+    /// The hash of the last record.
     pub hash: Hash,
 }
 
 impl Head {
-    /// That of a chain without records.
+    /// Returns the head of an empty chain.
     pub fn of_none(chain: Chain) -> Self {
         let hash = Sha256::new().chain_update(b"haystore audit").chain_update(chain.tenant.as_bytes());
         Self { number: 0, hash: hash.chain_update([chain.stream as u8]).finalize().into() }
     }
 
-    /// Links the next record to the chain, and makes that its head.
+    /// Links a new record to the chain and advances the head to it.
     pub fn seal(&mut self, chain: Chain, ms: u64, event: Event) -> Sealed {
         let number = self.number.saturating_add(1);
         let record = Record { chain, number, ms, event }.encode();
@@ -299,7 +297,7 @@ impl fmt::Display for Head {
     }
 }
 
-/// A text that is no head.
+/// The text is not a valid `NUMBER:HASH` head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the head of an audit log is NUMBER:HASH, as in the log of the filer")]
 pub struct ParseHeadError;
@@ -315,17 +313,16 @@ impl FromStr for Head {
     }
 }
 
-/// Some records of a chain, as they are asked for.
+/// One page of a chain's records, returned for a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// Which chain.
     pub chain: Chain,
-    /// The last record that is not kept any more, or none.
+    /// The last record that has expired, or the empty chain's head if none has.
     pub dropped: Head,
-    /// The last record.
+    /// The last record of the chain.
     pub head: Head,
-    /// Those that are wanted, in their order.
+    /// The requested records, in order.
     pub records: Vec<Sealed>,
-    /// Whether no more come after them.
+    /// Whether this is the last page.
     pub is_end: bool,
 }

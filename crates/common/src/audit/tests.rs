@@ -20,7 +20,7 @@ fn event(object: &str) -> Event {
     }
 }
 
-/// So many records, and the heads of the chain before, between and after them.
+/// Builds a chain of `records` records. Also returns its head before the first record and after each one.
 fn chain(records: usize) -> (Vec<Sealed>, Vec<Head>) {
     let mut heads = vec![Head::of_none(CHAIN)];
     let mut head = heads[0];
@@ -32,7 +32,7 @@ fn chain(records: usize) -> (Vec<Sealed>, Vec<Head>) {
     ((0..records).map(seal).collect(), heads)
 }
 
-/// Verifies records of which those up to `heads[0]` are not kept any more.
+/// Verifies a chain whose records up to `heads[0]` have expired.
 fn verify(records: &[Sealed], heads: &[Head]) -> Result<(), Fault> {
     let mut verifier = Verifier::after(CHAIN, heads[0]);
     for sealed in records {
@@ -41,7 +41,7 @@ fn verify(records: &[Sealed], heads: &[Head]) -> Result<(), Fault> {
     verifier.end(*heads.last().unwrap())
 }
 
-/// Links records anew, as somebody would who covers something up.
+/// Relinks the records, as an attacker would to hide a change.
 fn write_anew(records: &mut [Sealed], mut head: Head) -> Head {
     for sealed in records {
         let record = Record::decode(&sealed.record).unwrap();
@@ -132,7 +132,7 @@ proptest! {
         let (records, heads) = chain(n);
         let from = from.index(heads.len());
         prop_assert_eq!(verify(&records[from..], &heads[from..]), Ok(()));
-        // That of another tenant is not taken for it.
+        // Another tenant's chain is not accepted in its place.
         if n > 0 {
             let other = Chain { tenant: CLUSTER, ..CHAIN };
             let mut verifier = Verifier::after(other, Head::of_none(other));
@@ -182,7 +182,7 @@ proptest! {
         prop_assert_eq!(verify(&records, &heads), Err(Fault::Reordered(one.min(other) as u64 + 1)));
     }
 
-    /// Whoever writes all anew, and the chain's own end with it, is found by an end that was noted elsewhere.
+    /// A head saved elsewhere exposes a rewrite of all later records and of the chain's own head.
     #[test]
     fn what_was_written_anew_to_its_end_is_not_what_was_noted(n in 1..20usize, at: Index, noted: Index) {
         let (mut records, heads) = chain(n);
@@ -222,7 +222,7 @@ proptest! {
         prop_assert!(counted.iter().all(|denied| denied.object.len() == AUDIT_DENIED_OBJECT_BYTES_MAX));
         let sum = |counted: &[Denied<u32>]| counted.iter().map(|denied| denied.count).sum::<u64>();
         prop_assert_eq!(sum(&counted), asked.len() as u64);
-        // What could not be written down is not lost.
+        // Counts that could not be written are not lost.
         denials.note(Some(1), (Action::Read, Outcome::Forbidden), "");
         denials.put_back(counted);
         prop_assert_eq!(sum(&denials.take()), asked.len() as u64 + 1);

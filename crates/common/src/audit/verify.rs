@@ -1,54 +1,55 @@
-//! Whether a chain is what it was.
+//! Verifies that an audit chain has not been tampered with.
 
 use std::collections::BTreeSet;
 
 use super::{Chain, Head, Record, Sealed, hash_of};
 
-/// The first thing that is wrong with a chain.
+/// The first inconsistency found in a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// A record is not what was written.
+    /// The record differs from what was written.
     #[error("record {0} was changed")]
     Changed(u64),
-    /// A record is not there, and later ones are.
+    /// The record is missing, but later ones exist.
     #[error("record {0} was removed")]
     Removed(u64),
-    /// Another record stands where this one belongs.
+    /// The record is out of order.
     #[error("record {0} does not stand where it belongs")]
     Reordered(u64),
-    /// From this record on nothing is there.
+    /// This record and all later ones are missing.
     #[error("the end was cut off, from record {0} on")]
     CutOff(u64),
-    /// From this record on there is more than the chain's own end says.
+    /// This record and any later ones lie past the chain's stored head.
     #[error("record {0} stands behind the end")]
     Beyond(u64),
 }
 
-/// Looks at the records of a chain, one after the other.
+/// Verifies the records of a chain one at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verifier {
     chain: Chain,
-    /// The record that came last.
+    /// The most recent record.
     at: Head,
-    /// Whether `at` is a record that was seen, and not the one that was dropped last.
+    /// Whether `at` is a record that was examined, rather than the last expired one.
     has_seen: bool,
     fault: Option<Fault>,
 }
 
 impl Verifier {
-    /// For the records that come after `dropped`: those up to it are not kept any more. [`Head::of_none`] where all are.
+    /// Verifies the records after `dropped`, the last expired record. Pass [`Head::of_none`] if none has
+    /// expired.
     pub fn after(chain: Chain, dropped: Head) -> Self {
         Self { chain, at: dropped, has_seen: false, fault: None }
     }
 
-    /// Those up to `dropped` went meanwhile: they had been kept for long enough.
+    /// Skips the records up to `dropped`, which expired during the verification.
     pub fn pass(&mut self, dropped: Head) {
         if self.fault.is_none() && dropped.number > self.at.number {
             (self.at, self.has_seen) = (dropped, false);
         }
     }
 
-    /// Looks at the next record that there is. Gives what it says, where it can be read.
+    /// Verifies the next stored record, and returns it if it can be decoded.
     pub fn take(&mut self, sealed: &Sealed) -> Option<Record> {
         let next = self.at.number.saturating_add(1);
         let record = Record::decode(&sealed.record).ok();
@@ -61,13 +62,14 @@ impl Verifier {
             }
         };
         match self.fault {
-            // It is there after all, further behind.
+            // The missing record appears later in the chain.
             Some(Fault::Removed(missing)) if missing == number => self.fault = Some(Fault::Reordered(number)),
             Some(_) => {}
             None if number > next => self.fault = Some(Fault::Removed(next)),
             None if number < next => self.fault = Some(Fault::Reordered(number)),
             None if sealed.before != self.at.hash => {
-                // This one is whole and knows another hash of the one before: that was written anew.
+                // This record is intact but expects a different previous hash, so its predecessor was
+                // rewritten.
                 self.fault = Some(Fault::Changed(if self.has_seen { self.at.number } else { number }));
             }
             None => {}
@@ -76,10 +78,10 @@ impl Verifier {
         record
     }
 
-    /// After the last record: whether all is as it was, up to the end that the chain says it has.
+    /// Finishes after the last record, checking that the chain ends at its stored `head`.
     ///
     /// # Errors
-    /// What is wrong, by the first record that it concerns.
+    /// Returns the fault of the first affected record.
     pub fn end(self, head: Head) -> Result<(), Fault> {
         match self.fault {
             Some(fault) => Err(fault),
@@ -91,22 +93,21 @@ impl Verifier {
     }
 }
 
-/// Heads that were noted elsewhere, and have to be found again.
+/// Heads that were saved elsewhere and must still be found in a chain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Noted(BTreeSet<(u64, super::Hash)>);
 
 impl Noted {
-    /// These.
     pub fn new(heads: impl IntoIterator<Item = Head>) -> Self {
         Self(heads.into_iter().map(|head| (head.number, head.hash)).collect())
     }
 
-    /// A chain has this record, or had it as its last one that is not kept any more.
+    /// Marks `head` as found: a chain contains this record, or has it as its last expired record.
     pub fn see(&mut self, head: &Head) {
         self.0.remove(&(head.number, head.hash));
     }
 
-    /// Those that no chain has.
+    /// Returns the heads that were not found in any chain.
     pub fn missing(&self) -> impl Iterator<Item = Head> + '_ {
         self.0.iter().map(|(number, hash)| Head { number: *number, hash: *hash })
     }

@@ -1,13 +1,14 @@
-//! CRC32C by two means that a CPU has at the same time. One half of each block is folded: 128 bytes are multiplied by what moves them on to the
-//! next 128, without carries, and added to these (V. Gopal et al., "Fast CRC Computation for Generic Polynomials Using PCLMULQDQ Instruction",
-//! Intel 2009). The other half goes through the instruction for CRC32C, in four streams, as each takes three cycles.
+//! CRC32C that uses two of the CPU's execution units in parallel. Half of each block is folded: 128 bytes are
+//! advanced by carry-less multiplication and XORed into the next 128 (V. Gopal et al., "Fast CRC Computation
+//! for Generic Polynomials Using PCLMULQDQ Instruction", Intel 2009). The other half goes through the CRC32C
+//! instruction, in four streams to hide its three-cycle latency.
 //!
 //! ```text
 //! | folded, N / 2 | stream a, N / 8 | b, N / 8 | c, N / 8 | d, N / 8 |
 //! ```
 //!
-//! Polynomials are written as the CPU has them: the highest bit is the constant term. A sum here is the state of the register, which
-//! is the complement of what others call the CRC32C.
+//! Polynomials are bit-reflected, as in the CPU: the highest bit is the constant term. A "sum" in this module
+//! is the CRC register state, which is the complement of the final CRC32C.
 
 use std::arch::x86_64::{
     __m256i, _mm_clmulepi64_si128, _mm_crc32_u64, _mm_cvtsi64_si128, _mm_cvtsi128_si64, _mm_extract_epi64,
@@ -15,7 +16,8 @@ use std::arch::x86_64::{
     _mm256_extracti128_si256, _mm256_set_epi64x, _mm256_setzero_si256, _mm256_xor_si256,
 };
 
-/// Bytes that are summed at a time. What is shorter is left to the instruction: to put the parts together takes some 50 cycles.
+/// Bytes processed at a time. Shorter inputs use the CRC instruction alone, because combining the partial
+/// results takes about 50 cycles.
 const BLOCK_BYTES: usize = 16 << 10;
 const STREAM_BYTES: usize = BLOCK_BYTES / 8;
 
@@ -46,19 +48,21 @@ const fn power(mut n: usize) -> u32 {
     power
 }
 
-/// What moves 16 bytes on by so many: factors of the first eight and of the second.
+/// Folding constants that advance a 16-byte lane by `bytes`: one for its first 8 bytes and one for its
+/// second.
 const fn on_by(bytes: usize) -> [i64; 2] {
     [power(8 * bytes + 31) as i64, power(8 * bytes - 33) as i64]
 }
 
-/// What a sum is multiplied by when so many bytes follow; the instruction does the rest.
+/// The factor that advances a CRC state past `bytes` following bytes. The CRC instruction does the final
+/// reduction.
 const fn behind(bytes: usize) -> i64 {
     power(8 * bytes - 33) as i64
 }
 
 type Word = [u8; 8];
 
-/// A part in pieces of so many words.
+/// Splits `part` into groups of `N` words.
 fn pieces<const N: usize>(part: &[u8]) -> &[[Word; N]] {
     part.as_chunks::<8>().0.as_chunks::<N>().0
 }
@@ -69,7 +73,7 @@ fn vector(words: &[Word; 4]) -> __m256i {
     _mm256_set_epi64x(d, c, b, a)
 }
 
-/// `from`, moved on by what `factors` say, and `to`.
+/// Advances `from` by the given folding constants and XORs it with `to`.
 #[target_feature(enable = "avx2,vpclmulqdq")]
 fn fold(from: __m256i, [first, second]: [i64; 2], to: __m256i) -> __m256i {
     let factors = _mm256_set_epi64x(second, first, second, first);
@@ -78,7 +82,7 @@ fn fold(from: __m256i, [first, second]: [i64; 2], to: __m256i) -> __m256i {
     _mm256_xor_si256(_mm256_xor_si256(first, to), second)
 }
 
-/// The sum of 32 bytes.
+/// Reduces 32 folded bytes to a CRC state.
 #[target_feature(enable = "avx2,vpclmulqdq,pclmulqdq,sse4.2")]
 fn folded(bytes: __m256i) -> u64 {
     let (from, to) = (_mm256_castsi256_si128(bytes), _mm256_extracti128_si256::<1>(bytes));
@@ -102,7 +106,7 @@ fn moved(sum: u64, factor: i64) -> u64 {
     _mm_cvtsi128_si64(product) as u64
 }
 
-/// The sum of what `before` is that of, with a block behind it.
+/// Extends the CRC state `before` with one block.
 #[target_feature(enable = "avx2,vpclmulqdq,pclmulqdq,sse4.2")]
 fn block(before: u64, block: &[u8; BLOCK_BYTES]) -> u64 {
     let (vectors, streams) = block.split_at(4 * STREAM_BYTES);
@@ -134,11 +138,12 @@ fn block(before: u64, block: &[u8; BLOCK_BYTES]) -> u64 {
 
 #[target_feature(enable = "avx2,vpclmulqdq,pclmulqdq,sse4.2")]
 fn blocks(crc: u32, blocks: &[[u8; BLOCK_BYTES]]) -> u32 {
-    // A sum has 32 bits.
+    // The CRC state fits in 32 bits.
     !(blocks.iter().fold(u64::from(!crc), |sum, next| block(sum, next)) as u32)
 }
 
-/// Sums as much of `data` as is worth it. What is left goes on from the sum that is given.
+/// Processes all full blocks of `data` if the CPU supports it. Returns the updated CRC and the remaining
+/// bytes.
 #[expect(
     unsafe_code,
     reason = "instructions that not every CPU has are called from where nobody knows of them"
@@ -154,6 +159,7 @@ pub(super) fn append(crc: u32, data: &[u8]) -> (u32, &[u8]) {
     if whole.is_empty() || !is_able() {
         return (crc, data);
     }
-    // SAFETY: the CPU has the instructions. Nothing else is asked of the caller: no pointer is used.
+    // SAFETY: the CPU features were detected above. `blocks` has no other precondition and uses no raw
+    // pointers.
     (unsafe { blocks(crc, whole) }, rest)
 }

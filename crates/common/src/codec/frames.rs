@@ -1,23 +1,23 @@
-//! Where the frames of a content lie, and which of them a range needs: numbers alone.
+//! The frame table of a compressed chunk: maps ranges of the content to stored frames, without decoding them.
 
 use std::ops::Range;
 
 use super::{Damaged, FRAME_BYTES};
 use crate::limits::{CHUNK_BYTES_MAX, KIB};
 
-/// What a skippable frame of zstd begins with.
+/// The magic number of a zstd skippable frame.
 const TABLE_MAGIC: [u8; 4] = 0x184d_2a50_u32.to_le_bytes();
 const TABLE_HEADER_BYTES: usize = 8;
 const LENGTH_BYTES: usize = 4;
 
-/// No frame is longer: what zstd can't compress it keeps as it is, with a few bytes about it.
+/// Maximum stored size of a frame. zstd stores incompressible data raw, with a few bytes of overhead.
 const FRAME_STORED_MAX: usize = FRAME_BYTES + KIB;
 
 fn frame_count(content_bytes: u32) -> usize {
     (content_bytes as usize).div_ceil(FRAME_BYTES)
 }
 
-/// Bytes of the table in front of the frames. A single frame needs none.
+/// Size of the table that precedes the frames. A single frame has no table.
 pub fn table_bytes(content_bytes: u32) -> usize {
     match frame_count(content_bytes) {
         0 | 1 => 0,
@@ -25,7 +25,8 @@ pub fn table_bytes(content_bytes: u32) -> usize {
     }
 }
 
-/// Writes the table of frames of these lengths to the front of `data`. `None`: there is no frame, or no room.
+/// Writes the table for these frame lengths to the start of `data`. Returns `None` if there are no frames or
+/// the table does not fit.
 pub(super) fn write_table(lengths: &[usize], data: &mut [u8]) -> Option<()> {
     if lengths.len() < 2 {
         return lengths.first().map(|_| ());
@@ -38,29 +39,29 @@ pub(super) fn write_table(lengths: &[usize], data: &mut [u8]) -> Option<()> {
     Some(())
 }
 
-/// Where the frames of a content lie in the data of its needle.
+/// The positions of a content's frames within its needle's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frames {
     content_bytes: u32,
-    /// Where each frame begins; last, where the data end.
+    /// The start offset of each frame, followed by the end of the data.
     bounds: Vec<u32>,
 }
 
 impl Frames {
-    /// Those of the whole data of a needle.
+    /// Parses the table from a needle's complete data.
     ///
     /// # Errors
-    /// As [`Frames::parse`].
+    /// See [`Frames::parse`].
     pub fn of(data: &[u8], content_bytes: u32) -> Result<Self, Damaged> {
         let stored = u32::try_from(data.len()).map_err(|_| Damaged("they are longer than a needle"))?;
         let table = data.get(..table_bytes(content_bytes)).ok_or(Damaged("they end inside the table"))?;
         Self::parse(table, content_bytes, stored)
     }
 
-    /// Reads the first [`table_bytes`] of the data of a needle, of which there are `stored_bytes` in all.
+    /// Parses the first [`table_bytes`] of a needle's data, whose total length is `stored_bytes`.
     ///
     /// # Errors
-    /// When this can't be the table of a content of `content_bytes`.
+    /// Fails if `table` is not a valid table for a content of `content_bytes`.
     pub fn parse(table: &[u8], content_bytes: u32, stored_bytes: u32) -> Result<Self, Damaged> {
         if content_bytes == 0 || content_bytes as usize > CHUNK_BYTES_MAX {
             return Err(Damaged("no chunk has that size"));
@@ -93,8 +94,8 @@ impl Frames {
         Ok(Self { content_bytes, bounds })
     }
 
-    /// The beginning of a range of the content: as many frames as have room in `bytes_max`, both as they are stored and
-    /// decoded, but one at least.
+    /// Plans the read of a prefix of `range`. It covers as many frames as fit in `bytes_max`, counting their
+    /// stored plus their decoded size, but at least one.
     pub fn part(&self, range: Range<u32>, bytes_max: usize) -> Part {
         let end = range.end.min(self.content_bytes);
         let mut part = Part { stored: 0..0, content: range.start..range.start, frames: Vec::new() };
@@ -117,7 +118,7 @@ impl Frames {
     fn frames_from(&self, first: usize) -> impl Iterator<Item = Frame> {
         self.bounds.iter().zip(self.bounds.iter().skip(1)).enumerate().skip(first).map(
             move |(n, (from, to))| {
-                // A chunk is far from 2^32 bytes.
+                // Cannot overflow: a chunk is far smaller than 2^32 bytes.
                 let begins = (n * FRAME_BYTES) as u32;
                 let ends = self.content_bytes.min(begins + FRAME_BYTES as u32);
                 Frame { stored: *from..*to, content: begins..ends }
@@ -126,18 +127,18 @@ impl Frames {
     }
 }
 
-/// A range of a content, and what is to be read for it.
+/// A range of a content, and the stored bytes needed to decode it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// Which bytes of the needle's data.
+    /// The range to read from the needle's data.
     pub stored: Range<u32>,
-    /// Which bytes of the content come of them.
+    /// The range of the content that those bytes yield.
     pub content: Range<u32>,
-    /// The first and the last may hold more than is wanted.
+    /// The first and last frame may extend beyond `content`.
     pub(super) frames: Vec<Frame>,
 }
 
-/// One frame: where it lies in the needle's data, and which bytes of the content it holds.
+/// One frame's range in the needle's data, and the range of the content that it holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) stored: Range<u32>,

@@ -1,19 +1,19 @@
-//! Codec 1 of needles: the content of a chunk in zstd frames (RFC 8878), each of which decodes alone, so that a small range
-//! of a large chunk reads and decodes little.
+//! Needle codec 1: a chunk compressed as independent zstd frames (RFC 8878), so that reading a small range of
+//! a large chunk fetches and decodes little.
 //!
 //! ```text
-//!  up to FRAME_BYTES of content      more
+//!  up to FRAME_BYTES of content      longer content
 //!  ┌───────┐                         ┌─────────────┬──────┬───────────────────────┬─────────┬───┬─────────┐
 //!  │ frame │                         │ 50 2A 4D 18 │ 4 n  │ n × length of a frame │ frame 1 │ … │ frame n │
 //!  └───────┘                         └─────────────┴──────┴───────────────────────┴─────────┴───┴─────────┘
 //!                                          4         4 LE          4 LE each
 //! ```
 //!
-//! Every frame holds [`FRAME_BYTES`] of the content, the last one the rest, and its header says how many. The table in front
-//! is what zstd calls a skippable frame: any `zstd -d` makes the content of a needle's data.
+//! Each frame holds [`FRAME_BYTES`] of content, except that the last holds the remainder, and declares that
+//! size in its header. The table is a zstd skippable frame, so `zstd -d` can decode a needle's data.
 //!
-//! Nothing here believes the data: lengths are compared with the size that the metadata announces before anything is
-//! allocated, and a frame is decoded into exactly the bytes that it must give.
+//! The data is untrusted. Lengths are checked against the size in the metadata before any allocation, and
+//! each frame must decode to exactly the expected size.
 
 mod frames;
 
@@ -23,42 +23,44 @@ use crate::limits::KIB;
 use frames::Frame;
 pub use frames::{Frames, Part, table_bytes};
 
-/// Bytes of content in one frame. Part of the format. As long as a block that a volume server verifies alone: larger frames
-/// would save little more, and cost every small range.
+/// Bytes of content per frame. Part of the format. It equals the block size at which a volume server verifies
+/// checksums. Larger frames would compress little better and make every small range read more expensive.
 pub const FRAME_BYTES: usize = 64 * KIB;
 
-/// Contents below this are left as they are: a needle costs some 40 bytes, its metadata some hundred.
+/// Smaller contents are not compressed: a needle's overhead is about 40 bytes, and its metadata a few
+/// hundred.
 const CONTENT_BYTES_MIN: usize = 512;
-/// The fastest of zstd's ordinary levels.
+/// The fastest of zstd's standard levels.
 const LEVEL: i32 = 1;
-/// A long content is first tried by so many samples …
+/// Number of samples that are compressed to test a long content.
 const SAMPLES: usize = 4;
-/// … of so many bytes each.
+/// Size of each sample.
 const SAMPLE_BYTES: usize = 4 * KIB;
-/// A short one is first looked at in so many places …
+/// Number of pieces that are examined to test a short content for randomness.
 const PIECES: usize = 32;
-/// … of so many bytes each. So they hold whole numbers: often only the first byte of one looks random.
+/// Size of each piece. It spans entire integers, since often only an integer's first byte looks random.
 const PIECE_BYTES: usize = 16;
-/// How often each value comes among these bytes, squared and added up, is 1,534 for random ones, give or take 45. Below this, which values there are
-/// saves no tenth. Something may still stand there twice: that is seldom, and stored as it is.
+/// Randomness threshold for the sum of squared byte frequencies in the pieces. Random bytes give 1,534 ± 45.
+/// Below the threshold, entropy coding saves less than 10%. Such a content may still contain repeats, but
+/// that is rare, and it is stored uncompressed.
 const NOISE_SQUARES_MAX: u32 = 1_750;
-/// Records of a volume begin at multiples of this.
+/// Alignment of records in a volume.
 const PADDING_BYTES: usize = 8;
-/// What a frame of zstd begins with. Its older formats begin otherwise, and are not read.
+/// The magic number of a zstd frame. Legacy zstd formats have other magic numbers and are rejected.
 const FRAME_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
 
-/// Data that are not those of a needle of this codec, or not of a content of the announced size.
+/// The data is not valid for this codec, or does not match the expected content size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("compressed data are damaged: {0}")]
 pub struct Damaged(&'static str);
 
-/// The most bytes of data for which compressing a content is worth it: a tenth is saved, padding included.
+/// The largest compressed size that is worth storing: it saves at least 10%, including padding.
 pub fn stored_bytes_max(content_bytes: usize) -> usize {
     let bytes = content_bytes.next_multiple_of(PADDING_BYTES) / 10 * 9;
     bytes - bytes % PADDING_BYTES
 }
 
-/// Compresses contents, one after the other.
+/// A reusable compression context.
 pub struct Encoder(CCtx<'static>);
 
 impl Default for Encoder {
@@ -68,15 +70,15 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    /// Whether samples of a content say that [`Encoder::encode`] will be worth its time.
+    /// Estimates from samples whether [`Encoder::encode`] is worth running on this content.
     pub fn is_promising(&mut self, content: &[u8]) -> bool {
         if content.len() <= SAMPLES * SAMPLE_BYTES {
-            // To try it costs no more than a sample.
+            // Compressing it in full costs no more than compressing the samples.
             return content.len() >= CONTENT_BYTES_MIN && !is_noise(content);
         }
         let mut sample = Vec::with_capacity(SAMPLES * SAMPLE_BYTES);
         for part in content.chunks(content.len().div_ceil(SAMPLES)) {
-            // From its middle: files often begin with what is unlike the rest.
+            // Sample the middle, because a file's header is often unlike the rest.
             let from = part.len().saturating_sub(SAMPLE_BYTES) / 2;
             sample.extend(part.iter().skip(from).take(SAMPLE_BYTES));
         }
@@ -84,13 +86,14 @@ impl Encoder {
         self.0.compress(&mut data[..], &sample, LEVEL).is_ok()
     }
 
-    /// The data of a needle for a content of at most a chunk. `None` where they would have more than [`stored_bytes_max`].
+    /// Compresses a content of at most one chunk into needle data. Returns `None` if the result would exceed
+    /// [`stored_bytes_max`].
     pub fn encode(&mut self, content: &[u8]) -> Option<Vec<u8>> {
         let mut data = vec![0; stored_bytes_max(content.len())];
         let mut end = table_bytes(u32::try_from(content.len()).ok()?);
         let mut lengths = Vec::with_capacity(content.len().div_ceil(FRAME_BYTES));
         for part in content.chunks(FRAME_BYTES) {
-            // It fails where there is no room for what comes out.
+            // Fails if the output does not fit.
             let length = self.0.compress(data.get_mut(end..)?, part, LEVEL).ok()?;
             lengths.push(length);
             end += length;
@@ -102,7 +105,7 @@ impl Encoder {
     }
 }
 
-/// Whether a short content looks like random bytes, as it does when it is compressed or encrypted already.
+/// Whether a short content looks random, as it does if it is already compressed or encrypted.
 fn is_noise(content: &[u8]) -> bool {
     if content.len() < 2 * PIECES * PIECE_BYTES {
         return false;
@@ -118,7 +121,7 @@ fn is_noise(content: &[u8]) -> bool {
     counts.iter().map(|count| u32::from(*count).pow(2)).sum::<u32>() < NOISE_SQUARES_MAX
 }
 
-/// Decodes what an [`Encoder`] made.
+/// Decodes the output of an [`Encoder`].
 pub struct Decoder(DCtx<'static>);
 
 impl Default for Decoder {
@@ -128,7 +131,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// A whole content of `content_bytes`.
+    /// Decodes an entire content of `content_bytes` bytes.
     ///
     /// # Errors
     /// See [`Damaged`].
@@ -139,7 +142,7 @@ impl Decoder {
         self.part(data.get(from..).unwrap_or_default(), &part)
     }
 
-    /// The bytes `part.content` of a content, from the bytes `part.stored` of the needle's data.
+    /// Decodes the range `part.content` of a content from the range `part.stored` of its needle's data.
     ///
     /// # Errors
     /// See [`Damaged`].
@@ -165,9 +168,9 @@ impl Decoder {
         if stored.is_empty() { Ok(decoded) } else { Err(Damaged("they go on behind the last frame")) }
     }
 
-    /// Fills `content` with what one frame holds.
+    /// Decodes one frame, which must fill `content` exactly.
     fn frame(&mut self, data: &[u8], content: &mut [u8]) -> Result<(), Damaged> {
-        // What follows a frame in the same bytes would be decoded too, be it of another format.
+        // zstd would also decode any bytes that follow the frame, even in a legacy format.
         if !data.starts_with(&FRAME_MAGIC) || find_frame_compressed_size(data) != Ok(data.len()) {
             return Err(Damaged("where a frame should be there is none"));
         }

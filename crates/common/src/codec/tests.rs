@@ -7,7 +7,7 @@ use super::*;
 use crate::limits::CHUNK_BYTES_MAX;
 use crate::random::SeededRandom;
 
-/// Bytes that shrink to about a third, and differ everywhere.
+/// Non-repeating bytes that compress to about a third.
 fn text(seed: u64, len: usize) -> Vec<u8> {
     let random = SeededRandom::shared(seed);
     let mut bytes = Vec::with_capacity(len + 20);
@@ -32,7 +32,7 @@ fn whole(data: &[u8], content_bytes: usize) -> Result<Vec<u8>, Damaged> {
     Decoder::default().whole(data, content_bytes as u32)
 }
 
-/// Frames that `zstd --no-check` 1.5.4 made, of 64 KiB of `a`, and of a hundred times `abc`.
+/// Frames produced by `zstd --no-check` 1.5.4 from 64 KiB of `a` and from 100 repetitions of `abc`.
 const GOLDEN: [&str; 2] =
     ["28b52ffd6000ff5500001061610100fb7f1d6001", "28b52ffd602c0055000018616263010026aa6e08"];
 
@@ -48,7 +48,7 @@ fn golden_bytes_are_read() {
     table.extend_from_slice(&(second.len() as u32).to_le_bytes());
     let data = [table.clone(), first, second].concat();
     assert_eq!(whole(&data, content.len()).unwrap(), content);
-    // Frames may come out otherwise with another zstd; what stands about them never does.
+    // Another zstd version may produce different frames, but the table header never changes.
     let encoded = encode(&content).unwrap();
     assert_eq!(encoded[..8], table[..8]);
     assert_eq!(table_bytes(content.len() as u32), table.len());
@@ -76,7 +76,7 @@ fn what_saves_less_than_a_tenth_is_left_alone() {
     }
     assert!(!encoder.is_promising(&noise(1, 10 * FRAME_BYTES)));
     assert!(!encoder.is_promising(&text(1, 511)), "too short to be worth it");
-    // A tenth of it shrinks to nearly nothing, and a little more has to.
+    // The zeros compress to almost nothing, and must make up slightly more than a tenth.
     let mixed = |zeros: usize| [vec![0; zeros], noise(2, 100 * KIB - zeros)].concat();
     assert_eq!(encoder.encode(&mixed(10 * KIB)), None);
     assert!(encoder.encode(&mixed(11 * KIB)).is_some());
@@ -94,7 +94,7 @@ fn short_contents_that_look_random_are_not_tried() {
         let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
         let base64: Vec<u8> = noise.iter().map(|byte| letters[usize::from(byte % 64)]).collect();
         assert!(encoder.is_promising(&base64) && encoder.encode(&base64).is_some(), "{len} bytes of base64");
-        // Of each number only the first two bytes differ from those of others.
+        // The numbers differ only in their first two bytes.
         let number = |two: &[u8]| [two, &[1, 2, 3, 4, 5, 6]].concat();
         let numbers: Vec<u8> = noise.chunks(2).take(len / 8).flat_map(number).collect();
         assert!(encoder.is_promising(&numbers), "{len} bytes of numbers");
@@ -102,7 +102,8 @@ fn short_contents_that_look_random_are_not_tried() {
     for piece in include_bytes!("mod.rs").chunks_exact(KIB) {
         assert!(encoder.is_promising(piece), "{}", String::from_utf8_lossy(piece));
     }
-    // This program: what shrinks of it is tried, but for tables of ciphers and the like.
+    // Use the test binary as input: its compressible pieces must be tried, except for cipher tables and the
+    // like.
     let mut program = Vec::new();
     let file = std::fs::File::open(std::env::current_exe().unwrap()).unwrap();
     file.take(4 << 20).read_to_end(&mut program).unwrap();
@@ -163,7 +164,7 @@ fn what_is_cut_or_longer_is_refused() {
     for len in [1000, 2 * FRAME_BYTES + 1000] {
         let content = text(5, len);
         let data = encode(&content).unwrap();
-        // Every length of the short one; of the long one all that matter.
+        // Truncate the short content at every length, and the long one at a representative subset.
         let step = data.len() / 2_000 + 1;
         for cut in (0..data.len()).filter(|cut| cut % step == 0 || *cut < 100) {
             assert!(whole(&data[..cut], len).is_err(), "cut at {cut}");
@@ -188,17 +189,17 @@ fn flipped_bits_give_no_more_than_the_size_and_no_panic() {
             flipped[at] ^= 1 << bit;
             let decoded = decoder.whole(&flipped, content.len() as u32);
             assert!(at >= table || decoded.is_err(), "bit {bit} of byte {at} of the table");
-            // What a frame holds is vouched for by the store's checksums, not by this.
+            // Frame contents are protected by the volume store's checksums, not by the codec.
             assert!(decoded.is_err() || decoded.is_ok_and(|d| d.len() == content.len()));
         }
     }
-    // Nothing is left of it: the next content is read as ever.
+    // The failures leave no state in the decoder.
     assert!(decoder.whole(&data, content.len() as u32).unwrap() == content);
 }
 
 #[test]
 fn a_frame_that_lies_about_its_size_is_refused() {
-    // 64 KiB of content in some twenty bytes, where 1,000 are announced; and the reverse.
+    // About 20 bytes that expand to 64 KiB where 1,000 bytes are expected, and the reverse.
     let bomb = encode(&vec![0; FRAME_BYTES]).unwrap();
     assert!(bomb.len() < 100);
     assert_eq!(whole(&bomb, 1000), Err(Damaged("a frame announces another length than it must have")));
@@ -207,17 +208,17 @@ fn a_frame_that_lies_about_its_size_is_refused() {
         whole(&small, FRAME_BYTES),
         Err(Damaged("a frame announces another length than it must have"))
     );
-    // Two frames in the place of one, together as long as it must be.
+    // Two frames instead of one, with the correct total length.
     let two = encode(&vec![0; 600]).unwrap().repeat(2);
     assert_eq!(whole(&two, 1200), Err(Damaged("where a frame should be there is none")));
-    // Its header's size is changed, its blocks give more.
+    // The header declares a smaller size than the blocks decode to.
     let mut forged = small.clone();
     let size = forged.windows(2).position(|w| w == (1000u16 - 256).to_le_bytes()).unwrap();
     forged[size..size + 2].copy_from_slice(&(900u16 - 256).to_le_bytes());
     assert_eq!(whole(&forged, 900), Err(Damaged("a frame can't be decoded")));
 }
 
-/// Makes the table's lengths add up to the data that are there.
+/// Adjusts the table so that the frame lengths add up to the length of the data.
 fn mend(data: &mut [u8], content_bytes: usize) {
     let table = table_bytes(content_bytes as u32);
     if table == 0 || data.len() < table {
@@ -247,7 +248,7 @@ fn whatever_bytes_come_they_give_a_content_of_the_announced_size_or_none() {
             assert_eq!(content.len(), len);
             decoded += 1;
         }
-        // Ranges are read of the same data, by the table alone.
+        // Also read a range of the same data, using only the table.
         let table = &data[..table_bytes(len as u32).min(data.len())];
         if let Ok(frames) = Frames::parse(table, len as u32, data.len() as u32) {
             let from = choices.of(len as u32);
@@ -287,7 +288,7 @@ proptest! {
         mut bytes in prop::collection::vec(any::<u8>(), 0..400),
         size in 0u32..200_000, head in 0..3,
     ) {
-        // Most would be refused for their first bytes.
+        // Without a valid magic number, most inputs would be rejected immediately.
         match head {
             1 => bytes.splice(..bytes.len().min(4), FRAME_MAGIC).for_each(drop),
             2 => {

@@ -1,10 +1,10 @@
-//! Files behind a trait, so that a simulated disk can stand in for the real one and fail as it likes.
+//! The file system interface. It lets tests substitute a simulated disk that injects faults.
 //!
-//! All calls block. None may be made on an async thread but [`DiskFile::try_read_cached`], which never waits for a disk (but for memory
-//! that was swapped out, where files live in it).
+//! All calls block and must not be made on an async thread. The exception is [`DiskFile::try_read_cached`],
+//! which never waits for a disk, although on a memory file system it may wait for swapped-out pages.
 //!
-//! Calls that change something know the line that they come from (`#[track_caller]`). Those lines are the crash points: a disk of the
-//! tests ends its process at each of them (docs/design/volume-store.md).
+//! Calls that modify the disk record their call site with `#[track_caller]`. These sites are the crash
+//! points: a test disk kills the process at each of them (see docs/design/volume-store.md).
 
 mod publish;
 mod real;
@@ -18,103 +18,104 @@ use std::time::Duration;
 pub use publish::{atomic_publish, publish_with};
 pub use real::RealDisk;
 
-/// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It must exist; it is not changed.
+    /// Opens an existing file read-only.
     Read,
-    /// It must exist.
+    /// Opens an existing file for reading and writing.
     ReadWrite,
-    /// It must not exist. Mode 0600.
+    /// Creates a file with mode 0600. Fails if it exists.
     CreateNew,
 }
 
-/// Room on the file system of a directory, in bytes.
+/// Capacity of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// What an unprivileged process may still write.
+    /// Space available to an unprivileged process.
     pub free: u64,
-    /// The whole.
     pub total: u64,
 }
 
-/// A directory tree. A stat error is never taken for "absent": only `NotFound` is.
+/// A directory tree. Only `NotFound` means that a file is absent; any other stat error is reported.
 pub trait Disk: Send + Sync + 'static {
     /// Opens or creates a file.
     #[track_caller]
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens a file, which must exist, to read what the medium holds of it: past what is cached, as far as that can be done, and
-    /// without driving out what others have cached.
+    /// Opens an existing file for reads that bypass the page cache where possible. They see what is on the
+    /// medium and do not evict other cached data.
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.open(path, OpenMode::Read)
     }
-    /// Creates a directory and those above it; not yet durable: see [`Disk::sync_dir`].
+    /// Creates a directory and its parents. They are not durable until [`Disk::sync_dir`] is called.
     #[track_caller]
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// The names in a directory, sorted.
+    /// Returns the sorted names in a directory.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
-    /// The length of a file, or `None` where nothing is.
+    /// Returns the length of a file, or `None` if it does not exist.
     fn file_len(&self, path: &Path) -> io::Result<Option<u64>>;
-    /// Moves a file over another in the same file system.
+    /// Renames a file within one file system, replacing any file at `to`.
     #[track_caller]
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     #[track_caller]
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Makes created, renamed and removed names of a directory durable.
+    /// Makes creations, renames and removals in a directory durable.
     #[track_caller]
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Room on the file system that holds `path`.
+    /// Returns the capacity of the file system that holds `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
-    /// Holds `path` (created where missing) against other processes until the guard is dropped.
-    /// `WouldBlock` when another process has it.
+    /// Locks `path` against other processes until the guard is dropped, creating the file if necessary. Fails
+    /// with `WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
-    /// `None`: its calls block, and belong on threads that may. A simulated disk, whose calls return at once, says how much
-    /// simulated time the next piece of work takes; it is done in turn with everything else (see `hay-blocking`).
+    /// The simulated duration of the next piece of disk work. A real disk returns `None`: its calls block and
+    /// must run on blocking threads. A simulated disk's calls return at once and run inline (see
+    /// `hay-blocking`).
     fn takes(&self) -> Option<Duration> {
         None
     }
 }
 
-/// A lock that lives as long as this does.
+/// A guard that holds a lock until it is dropped.
 pub trait DirLock: Send + Sync {}
 
-/// What of a synced write has failed.
+/// The step of a synced write that failed.
 #[derive(Debug)]
 pub enum SyncedWriteError {
-    /// The write; nothing was synced.
+    /// The write failed, and no sync was attempted.
     Write(io::Error),
-    /// The sync, or one of both: what is on disk is unknown, as after [`DiskFile::sync_data`].
+    /// The sync failed, or a combined write and sync did. The state on disk is unknown, as after a failed
+    /// [`DiskFile::sync_data`].
     Sync(io::Error),
 }
 
-/// An open file. Positions are explicit; many threads may use it at once.
+/// An open file. All I/O is positional, so many threads may use it concurrently.
 pub trait DiskFile: Send + Sync {
-    /// Fills `buf` from `offset`, or fewer bytes where the file ends.
+    /// Fills `buf` from `offset`. Reads fewer bytes at the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// As [`DiskFile::read_at`], if that needs no waiting for the disk; `None` where it would (or where the kernel
-    /// can't tell). Where only the first part is cached, that part. May be called on an async thread.
+    /// Like [`DiskFile::read_at`], but returns `None` if the read would wait for the disk or the kernel
+    /// cannot determine that. If only a prefix is cached, reads that prefix. May be called on an async
+    /// thread.
     fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>>;
-    /// Writes all of `parts`, one after the other, from `offset`.
+    /// Writes all of `parts` contiguously, starting at `offset`.
     #[track_caller]
     fn write_all_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> io::Result<()>;
-    /// As [`DiskFile::write_all_at`], and on disk when it returns. Nothing is said of what others have written meanwhile.
+    /// Like [`DiskFile::write_all_at`], but the data is durable on return. Other writes to the file are not
+    /// necessarily synced.
     #[track_caller]
     fn write_synced_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> Result<(), SyncedWriteError> {
         write_then_sync(self, parts, offset)
     }
-    /// `fdatasync`. After an error the file's unsynced content is unknown: never call it again to make sure.
+    /// Calls `fdatasync`. After an error the file's unsynced content is unknown, so a failed sync must never
+    /// be retried.
     #[track_caller]
     fn sync_data(&self) -> io::Result<()>;
-    /// Writes zeros from `from` to `to` and syncs them, so that later syncs below `to` need no journal.
+    /// Preallocates `from..to` by writing and syncing zeros, so that later syncs below `to` need no file
+    /// system journal commit.
     #[track_caller]
     fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     #[track_caller]
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Its length now.
     fn len(&self) -> io::Result<u64>;
-    /// Whether it is empty.
     fn is_empty(&self) -> io::Result<bool> {
         self.len().map(|len| len == 0)
     }
@@ -130,10 +131,9 @@ fn write_then_sync(
     file.sync_data().map_err(SyncedWriteError::Sync)
 }
 
-/// A disk that many hold.
 pub type SharedDisk = Arc<dyn Disk>;
 
-/// Reads exactly `buf.len()` bytes, or `UnexpectedEof`.
+/// Reads exactly `buf.len()` bytes, or fails with `UnexpectedEof`.
 pub fn read_exact_at(file: &dyn DiskFile, buf: &mut [u8], offset: u64) -> io::Result<()> {
     let mut done = 0;
     while let Some(rest) = buf.get_mut(done..).filter(|rest| !rest.is_empty()) {
@@ -145,7 +145,7 @@ pub fn read_exact_at(file: &dyn DiskFile, buf: &mut [u8], offset: u64) -> io::Re
     Ok(())
 }
 
-/// Whether an error says that the disk is full (`ENOSPC`, `EDQUOT`).
+/// Whether an error means that the disk is full (`ENOSPC` or `EDQUOT`).
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

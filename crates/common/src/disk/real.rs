@@ -1,4 +1,4 @@
-//! The machine's own file system.
+//! Implementation of the disk interface on the operating system's file system.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -11,12 +11,11 @@ use rustix::io::{Errno, ReadWriteFlags};
 use super::uncached::UncachedFile;
 use super::{DirLock, Disk, DiskFile, OpenMode, SharedDisk, Space, SyncedWriteError, write_then_sync};
 
-/// The machine's own file system.
+/// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
 impl RealDisk {
-    /// As a trait object.
     pub fn shared() -> SharedDisk {
         Arc::new(Self)
     }
@@ -98,14 +97,14 @@ impl Disk for RealDisk {
     }
 }
 
-/// The lock goes with the process, or when this is dropped.
+/// A file lock, released on drop or when the process exits.
 struct RealLock(File);
 
 impl Drop for RealLock {
-    /// Closing the file is not enough: a child that another thread has just forked holds it until it executes its program, and
-    /// whoever takes the lock next would be refused.
+    /// Unlocks explicitly, because closing the file is not enough: a child just forked by another thread
+    /// shares the descriptor until it execs, and the next attempt to lock would fail.
     fn drop(&mut self) {
-        // It fails for no file that was locked.
+        // Unlocking a locked file cannot fail.
         let _ = rustix::fs::flock(&self.0, rustix::fs::FlockOperation::Unlock);
     }
 }
@@ -114,32 +113,32 @@ impl DirLock for RealLock {}
 
 struct RealFile {
     file: File,
-    /// What is written again goes to where it was before.
+    /// The file system overwrites data in place, rather than by copy-on-write.
     writes_in_place: bool,
-    /// It has no disk to wait for.
+    /// The file system is in memory, so reads never wait for a disk.
     is_memory: bool,
 }
 
-/// File systems that write in place, by their magic numbers: ext4, with those before it, and XFS.
+/// Magic numbers of file systems that overwrite in place: ext2/3/4 and XFS.
 const IN_PLACE: [u64; 2] = [0xef53, 0x5846_5342];
-/// Those that are memory: tmpfs and ramfs. Linux can't be asked there whether a read would wait.
+/// Magic numbers of memory file systems: tmpfs and ramfs. Linux does not support `RWF_NOWAIT` on them.
 const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 
 impl RealFile {
     fn new(file: File) -> Self {
-        // One that can't be told is none of them.
+        // If `fstatfs` fails, assume neither kind.
         let kind = rustix::fs::fstatfs(&file).map(|stat| stat.f_type as u64);
         let is_one_of = |kinds: [u64; 2]| kind.is_ok_and(|kind| kinds.contains(&kind));
         Self { writes_in_place: is_one_of(IN_PLACE), is_memory: is_one_of(IN_MEMORY), file }
     }
 }
 
-/// The kernel takes so many parts a call (`IOV_MAX`).
+/// Maximum number of buffers per system call (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
 
-/// Zeros are written in pieces of this size: for as long as one takes, nobody else can write to the file.
+/// Zeros are written in pieces of this size, because each write blocks other writes to the file.
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
-/// So many of them go to the disk at once: others, who wait for a sync, wait behind them.
+/// Bytes of zeros written between syncs. Other writers' syncs queue behind them.
 const ZEROS_AT_ONCE: usize = 2 << 20;
 
 impl DiskFile for RealFile {
@@ -154,12 +153,13 @@ impl DiskFile for RealFile {
 
     fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         if self.is_memory {
-            // What was swapped out is waited for, as any other memory of the process is.
+            // This may wait for swapped-out pages, like any other memory access.
             return self.read_at(buf, offset).map(Some);
         }
         match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buf)], offset, ReadWriteFlags::NOWAIT) {
             Ok(n) => Ok(Some(n)),
-            // Not cached, or a file system that can't tell: let a thread that may wait do it.
+            // Not cached, or the file system does not support `RWF_NOWAIT`: leave the read to a blocking
+            // thread.
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::INTR | Errno::NOSYS) => Ok(None),
             Err(e) => Err(e.into()),
         }
@@ -185,17 +185,18 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    /// In one call, which waits for no more than its own bytes: `fdatasync` would for all that is dirty in the file, as zeros ahead.
+    /// Writes and syncs in one system call, which waits only for its own bytes. `fdatasync` would wait for
+    /// all dirty pages of the file, such as preallocated zeros.
     ///
-    /// Not where what is written takes new room on the disk each time. There it may be full, and of one call nobody could tell whether
-    /// that has met the write, which is no fault, or the sync, which is final.
+    /// Copy-on-write file systems use two calls. There an overwrite can hit a full disk, and a single call
+    /// would not show whether the write failed (recoverable) or the sync (final).
     fn write_synced_at(&self, parts: &[IoSlice<'_>], offset: u64) -> Result<(), SyncedWriteError> {
         if parts.len() > PARTS_MAX || !self.writes_in_place {
             return write_then_sync(self, parts, offset);
         }
         match rustix::io::pwritev2(&self.file, parts, offset, ReadWriteFlags::DSYNC) {
             Ok(written) if written == parts.iter().map(|part| part.len()).sum::<usize>() => Ok(()),
-            // A part of it, or none: a file system that can't do both at once.
+            // A short or interrupted write, or a file system that does not support the combined call.
             Ok(_) | Err(Errno::INTR | Errno::OPNOTSUPP | Errno::NOSYS) => {
                 write_then_sync(self, parts, offset)
             }
@@ -249,7 +250,7 @@ mod tests {
             file.set_len(0).unwrap();
             match is_synced {
                 false => file.write_all_at(&parts, 7).unwrap(),
-                // One call takes the first of them, two take all.
+                // All parts need a separate write and sync; the first 1,000 fit in one combined call.
                 true => {
                     file.write_synced_at(&parts, 7).unwrap();
                     file.write_synced_at(&parts[..1000], 7).unwrap();
@@ -267,7 +268,7 @@ mod tests {
 
     #[test]
     fn what_is_in_memory_is_never_waited_for() {
-        // Where a machine has no such place nothing can be read from one.
+        // Skip the test if the machine has no memory file system there.
         let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         file.write_all_at(&[IoSlice::new(b"in memory")], 0).unwrap();
@@ -282,7 +283,7 @@ mod tests {
         let path = dir.path().join("lock");
         let lock = RealLock(File::create(&path).unwrap());
         rustix::fs::flock(&lock.0, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
-        // The same open file, as after a fork.
+        // Shares the open file description, as after a fork.
         let inherited = lock.0.try_clone().unwrap();
         let taken = || RealDisk.lock(&path).map(drop).map_err(|error| error.kind());
         assert_eq!(taken(), Err(io::ErrorKind::WouldBlock));

@@ -1,5 +1,5 @@
-//! Reading what the medium holds, past the kernel's cache: a cached page says nothing of the disk, and a scrub that filled the cache
-//! would drive out what readers need.
+//! Reads that bypass the page cache, for scrubbing. A cached page proves nothing about the disk, and a scrub
+//! that filled the cache would evict data that readers need.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -10,12 +10,12 @@ use rustix::fs::OFlags;
 
 use super::DiskFile;
 
-/// Direct reads begin and end at multiples of this, in the file and in memory. No disk wants more.
+/// Alignment of direct reads, both in the file and in memory. No disk requires more.
 const ALIGN_BYTES: usize = 4096;
 
-/// A file that is only read.
+/// A read-only file that uses direct I/O where possible.
 pub(super) struct UncachedFile {
-    /// `None` where the file system knows no direct reads.
+    /// `None` if the file system does not support direct I/O.
     direct: Option<File>,
     cached: File,
 }
@@ -36,7 +36,7 @@ fn is_unsupported(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
-/// By way of a buffer that lies as the disk wants it.
+/// Reads through a temporary buffer that is aligned for direct I/O.
 fn read_direct(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     let start = offset - offset % ALIGN_BYTES as u64;
     let skip = (offset - start) as usize;
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn any_part_of_a_file_is_read_as_it_was_written() {
-        // One that is memory knows no direct reads, or has its own.
+        // A memory file system either lacks direct I/O or has its own implementation.
         let in_memory = tempfile::tempdir_in("/dev/shm").ok();
         for dir in in_memory.into_iter().chain([tempfile::tempdir().unwrap()]) {
             let path = dir.path().join("f");
@@ -125,7 +125,7 @@ mod tests {
             assert_eq!(file.read_at(&mut beyond, 100_001).unwrap(), 0);
             assert_eq!(file.read_at(&mut beyond, 1 << 30).unwrap(), 0);
             assert!(file.set_len(0).is_err());
-            // What others write is seen at once.
+            // Writes through another descriptor are visible immediately.
             std::fs::write(&path, vec![9; 5000]).unwrap();
             let mut part = [0; 100];
             read_exact_at(file.as_ref(), &mut part, 4500).unwrap();

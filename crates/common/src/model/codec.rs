@@ -6,29 +6,30 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::encryption::{Encryption, Seal};
 use crate::ids::{ContentHash, NeedleKey};
 
-/// Bits of the number of a codec: the data are sealed, with the cluster's secret …
+/// Flag in the codec number: the data is encrypted with the cluster's secret.
 const SEALED_CONTENT: u16 = 0x40;
-/// … or with a tenant's.
+/// Flag in the codec number: the data is encrypted with a tenant's secret.
 const SEALED_TENANT: u16 = 0x80;
 const SEALED: u16 = SEALED_CONTENT | SEALED_TENANT;
 
-/// How the bytes of a needle relate to the content. The store keeps it opaque.
+/// How a content is encoded as a needle's data. Volume servers do not interpret it.
 ///
-/// It has a number, of which volume servers keep one byte, and says what the data are sealed with, if they are.
+/// It consists of a number, of which volume servers store one byte, and the encryption parameters, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Codec {
     number: u16,
-    /// There where the number says so, and nowhere else.
+    /// Present exactly when `number` has an encryption flag.
     seal: Option<Seal>,
 }
 
 impl Codec {
-    /// The needle holds the content's own bytes.
+    /// The needle holds the content unchanged.
     pub const PLAIN: Codec = Codec { number: 0, seal: None };
-    /// Frames of zstd: see [`crate::codec`].
+    /// The needle holds zstd frames; see [`crate::codec`].
     pub const ZSTD: Codec = Codec { number: 1, seal: None };
 
-    /// The codec of a number. `None` where something is sealed and nobody says with what, or the other way round.
+    /// Builds a codec from its parts. Returns `None` if the number's encryption flags are invalid or disagree
+    /// with the presence of `seal`.
     pub fn of(number: u16, seal: Option<Seal>) -> Option<Self> {
         let is_known = match number & SEALED {
             0 => seal.is_none(),
@@ -38,17 +39,17 @@ impl Codec {
         is_known.then_some(Self { number, seal })
     }
 
-    /// The number, as volume servers keep it.
+    /// The number that volume servers store.
     pub fn number(self) -> u16 {
         self.number
     }
 
-    /// What the data are sealed with.
+    /// The encryption parameters, if the data is encrypted.
     pub fn seal(self) -> Option<Seal> {
         self.seal
     }
 
-    /// For whom the data are encrypted.
+    /// The encryption mode.
     pub fn encryption(self) -> Encryption {
         match self.number & SEALED {
             0 => Encryption::None,
@@ -57,12 +58,12 @@ impl Codec {
         }
     }
 
-    /// How what was sealed is coded.
+    /// The codec of the data after decryption.
     pub fn inner(self) -> Self {
         Self { number: self.number & !SEALED, seal: None }
     }
 
-    /// The same data, sealed.
+    /// This codec with the given encryption applied on top.
     pub fn sealed(self, encryption: Encryption, seal: Seal) -> Self {
         let bits = match encryption {
             Encryption::None => return self.inner(),
@@ -72,13 +73,14 @@ impl Codec {
         Self { number: self.inner().number | bits, seal: Some(seal) }
     }
 
-    /// The key of a needle that holds a content so.
+    /// The key of the needle that stores `content` with this codec.
     pub fn needle_key(self, content: &ContentHash) -> NeedleKey {
         self.seal.map_or_else(|| content.needle_key(), |seal| seal.needle)
     }
 }
 
-/// The number, and the seal behind it where there is one: plain data take what they ever took.
+/// Writes the number, followed by the seal if there is one. An unencrypted codec is thus stored as a bare
+/// number, as in earlier releases.
 impl Serialize for Codec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.seal {
@@ -127,7 +129,7 @@ mod tests {
     fn golden_codecs() {
         let check = |codec: Codec, stored: &[u8]| {
             assert_eq!(postcard::to_allocvec(&codec).unwrap(), stored);
-            // What comes behind is not touched.
+            // Decoding must not consume the following bytes.
             let (read, rest) = postcard::take_from_bytes::<Codec>(&[stored, &[9]].concat())
                 .map(|(c, r)| (c, r.to_vec()))
                 .unwrap();
