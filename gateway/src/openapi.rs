@@ -1,4 +1,4 @@
-//! The OpenAPI document: the table of routes, and the very types that handlers read and answer, as programs read them.
+//! Generates the OpenAPI document from the route table and the handlers' request and response types.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -13,12 +13,13 @@ use crate::reply::refusal::ErrorBody;
 use crate::routes::TABLE;
 use crate::routes::table::{Content, Operation, Parameter, Run, Takes, Who};
 
-/// Types of answers are called so, to be told from those that they are made of.
+/// Suffix that distinguishes response types from the domain types they are built from.
 const SUFFIX: &str = "Json";
 const SCHEMAS: &str = "#/components/schemas/";
 
-const ABOUT: &str = "A distributed, content-addressed store for many tenants. docs/http-api.md tells the same for people, with examples; \
-                     docs/users.md who may do what. What answers GET answers HEAD, too. `x-haystore-access` says who may call something.";
+const ABOUT: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
+    examples and docs/users.md for access control. Every GET route also supports HEAD. The \
+    `x-haystore-access` field states who may call each operation.";
 
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     let mut text = format!("{:#}", document());
@@ -26,12 +27,12 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     text
 });
 
-/// The document as text.
+/// Returns the OpenAPI document as JSON text.
 pub fn openapi() -> &'static str {
     &DOCUMENT
 }
 
-/// Draws schemas. What a client may leave out differs between what is read and what is answered.
+/// Separate schema generators for requests and responses, which differ in their optional fields.
 struct Schemas {
     read: SchemaGenerator,
     answered: SchemaGenerator,
@@ -57,7 +58,7 @@ fn document() -> Value {
     }
     let mut all = schemas.read.take_definitions(true);
     all.extend(schemas.answered.take_definitions(true));
-    // One whose short name is another's keeps the long one.
+    // A type keeps its suffix if another type already has the short name.
     let short = all.keys().filter_map(|name| Some((name.clone(), name.strip_suffix(SUFFIX)?.to_owned())));
     let short: Shorter = short.filter(|(_, short)| !all.contains_key(short)).collect();
     let mut document = json!({
@@ -76,7 +77,7 @@ fn document() -> Value {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
             "responses": {
                 "Error": {
-                    "description": "It was refused, or failed: `code` is for programs, `message` for people.",
+                    "description": "The request was rejected or failed. `code` is stable; `message` is not.",
                     "content": { "application/json": { "schema": error } },
                 },
             },
@@ -86,10 +87,11 @@ fn document() -> Value {
     document
 }
 
-/// Names of types, and what the document calls them.
+/// Maps Rust type names to schema names.
 type Shorter = BTreeMap<String, String>;
 
-/// Shortens the names of schemas, and tells a choice of constants as programs expect it.
+/// Shortens schema names and replaces each `oneOf` of constants with the `enum` that client generators
+/// expect.
 fn tidy(value: &mut Value, short: &Shorter) {
     match value {
         Value::Object(fields) => {
@@ -113,7 +115,7 @@ fn tidy(value: &mut Value, short: &Shorter) {
     }
 }
 
-/// One enumeration in the place of constants that are described each for itself.
+/// Merges individually documented constants into one string `enum`.
 fn choice(of: &[Value]) -> Option<Map<String, Value>> {
     let mut names = Vec::new();
     for one in of {
@@ -152,7 +154,7 @@ fn described(operation: &Operation, schemas: &mut Schemas) -> Value {
     value
 }
 
-/// What differs in a path.
+/// Returns the parameter names in a path template.
 pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
     let named = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     named.map(|name| name.trim_start_matches('*'))
@@ -161,10 +163,11 @@ pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
 fn about_name(name: &str) -> &'static str {
     match name {
         "path" => {
-            "A path in the tree, percent-encoded; an encoded slash is a slash. `tenant:NAME/` in front names another tenant's tree."
+            "A percent-encoded path; `%2F` is a slash. The prefix `tenant:NAME/` selects another \
+            tenant's tree."
         }
-        "name" | "tenant" => "A name, percent-encoded, or an id.",
-        _ => "An id.",
+        "name" | "tenant" => "A percent-encoded name, or an ID.",
+        _ => "The resource's ID.",
     }
 }
 
@@ -190,7 +193,7 @@ fn content(of: Content, generator: &mut SchemaGenerator) -> Option<Value> {
     match of {
         Content::Nothing => None,
         Content::Json(draw) => Some(json!({ "application/json": { "schema": draw(generator) } })),
-        // In this version of OpenAPI bytes have no schema.
+        // In OpenAPI 3.1, binary content has no schema.
         Content::Bytes(media) => Some(json!({ media: {} })),
     }
 }
@@ -220,7 +223,8 @@ fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
     Value::Object(responses)
 }
 
-/// What a call may be refused with, beyond what is so for all: by who may call it, and by what it says of itself.
+/// Returns the error codes implied by the operation's access level, plus those it declares. Errors common to
+/// all operations are omitted.
 fn codes(operation: &Operation) -> Vec<ErrorCode> {
     let by_who: &[ErrorCode] = match operation.who {
         Who::Open => &[],
@@ -243,7 +247,7 @@ mod tests {
 
     use super::*;
 
-    /// All values of a field, wherever it stands.
+    /// Collects the string values of the field `name` at any depth.
     fn all<'v>(value: &'v Value, name: &str, found: &mut Vec<&'v str>) {
         match value {
             Value::Object(fields) => {
@@ -300,7 +304,7 @@ mod tests {
         assert_eq!(unique.len(), ids.len(), "names of operations stand twice");
     }
 
-    /// Two types of one name would be told apart by a number, which says nothing to whoever reads it.
+    /// Two types with the same name would get numeric suffixes, which mean nothing to a reader.
     #[test]
     fn every_type_has_a_name_of_its_own() {
         let document = document();

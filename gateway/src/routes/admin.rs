@@ -1,5 +1,4 @@
-//! What parts of the cluster look like, and what is done to them; for administrators, but for what a caller may know of
-//! itself.
+//! Cluster administration routes, plus the `whoami` and usage routes that describe the caller.
 
 use std::sync::Arc;
 
@@ -22,23 +21,23 @@ use crate::reply::tenant::UsageJson;
 use crate::reply::{self, Refusal, Reply};
 use crate::request::query::Query;
 
-/// What a caller may know of itself.
+/// Routes that describe the caller and its tenant.
 pub(super) fn own_calls() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/whoami", "whoami", Who::Anybody)
             .to(run!(call => whoami(call.app, &call.caller)))
             .answers::<WhoamiJson>(200)
-            .about("Whose token it is."),
+            .about("Returns the caller's identity."),
         Operation::get("/api/nfs/usage", "getUsage", Who::Tenant)
             .to(run!(call => usage(call.app, &call.caller)))
             .answers::<UsageJson>(200)
-            .about("What the caller's own tenant stores, and may store."),
+            .about("Returns the usage and quota of the caller's tenant."),
     ]
 }
 
 pub(super) fn calls() -> Vec<Operation> {
-    let master = Parameter::text("master", "The master's id or its address.").required();
-    let filer = Parameter::text("filer", "The filer's id or its address.").required();
+    let master = Parameter::text("master", "The master's ID or address.").required();
+    let filer = Parameter::text("filer", "The filer's ID or address.").required();
     let members = |path, id, member, run| {
         Operation::post(path, id, Who::Administrator)
             .to(run)
@@ -49,48 +48,49 @@ pub(super) fn calls() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/volumes", "listVolumes", Who::Administrator).to(run!(call => volumes(call.app, &call.caller, call.query())))
             .answers::<VolumesPageJson>(200)
-            .about("Volumes in the order of their ids.")
-            .query([AFTER, LIMIT, Parameter::flag("lacking", "Only sealed ones that lack copies, or whose copies differ.")]),
+            .about("Lists volumes, sorted by ID.")
+            .query([AFTER, LIMIT, Parameter::flag("lacking", "Lists only sealed volumes that are under-replicated or have divergent replicas.")]),
         Operation::get("/api/nfs/volumes/{volume}", "getVolume", Who::Administrator).to(run!(call => volume(call.app, &call.caller, call.names.0)))
             .answers::<VolumeJson>(200)
-            .about("One volume.")
+            .about("Returns a volume.")
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/repair", "repairVolume", Who::Administrator).to(run!(call => volume_repair(call.app, &call.caller, call.names.0, call.query())))
             .answers::<RepairJson>(200)
-            .about("Begins to bring a sealed volume back to its number of copies.")
+            .about("Starts restoring a sealed volume's replica count in the background.")
             .query([
                 DRY_RUN,
-                Parameter::flag("give_up", "Ends what is under way instead."),
-                Parameter::text("without", "A volume server that is lost for good, by its id or its address: its copy is given up even if it may have had what no other has."),
+                Parameter::flag("give_up", "Cancels the repair in progress instead."),
+                Parameter::text("without", "ID or address of a permanently lost volume server. Its replica is \
+                    abandoned, even if it may have held unique data."),
             ])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         members("/api/nfs/masters/add", "addMaster", master, run!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Add), call.query())))
-            .about("Gives a master that follows a vote."),
+            .about("Promotes a non-voting master to a voter."),
         members("/api/nfs/masters/remove", "removeMaster", master, run!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Remove), call.query())))
-            .about("Takes a master out of the group for good."),
+            .about("Permanently removes a master from its Raft group."),
         members("/api/nfs/filers/add", "addFiler", filer, run!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Add), call.query())))
-            .about("Gives a filer that follows a vote."),
+            .about("Promotes a non-voting filer to a voter."),
         members("/api/nfs/filers/remove", "removeFiler", filer, run!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Remove), call.query())))
-            .about("Takes a filer out of the group for good."),
+            .about("Permanently removes a filer from its Raft group."),
         Operation::post("/api/nfs/servers/forget", "forgetServer", Who::Administrator).to(run!(call => forget_server(call.app, &call.caller, call.query())))
             .answers::<ForgottenJson>(200)
-            .about("Takes a volume server that is gone for good out of the list.")
-            .query([Parameter::text("server", "Its id or its address.").required(), DRY_RUN])
+            .about("Deregisters a permanently lost volume server.")
+            .query([Parameter::text("server", "The volume server's ID or address.").required(), DRY_RUN])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
     ]
 }
 
-/// Whose token it is.
+/// The caller's identity.
 #[derive(Serialize, JsonSchema)]
 struct WhoamiJson {
     principal: PrincipalId,
     tenant: TenantId,
     tenant_name: String,
-    /// Whether it administers the cluster.
+    /// Whether the caller is a cluster administrator.
     administrator: bool,
-    /// The user whose key it is; null: it is the tenant's own.
+    /// The user who owns the key, or null for a tenant's own key.
     user: Option<String>,
-    /// Whether that user manages the tenant.
+    /// Whether the user is a manager of the tenant.
     manager: bool,
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn whoami(app: &Arc<App>, caller: &Authenticated) -> Result<Rep
     Ok(reply::json(StatusCode::OK, &who))
 }
 
-/// What the caller's own tenant stores.
+/// Returns the usage of the caller's tenant.
 pub(super) async fn usage(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, Refusal> {
     Ok(reply::json(StatusCode::OK, &UsageJson::from(&own_tenant(app, caller).await?.usage)))
 }
@@ -116,11 +116,11 @@ pub(super) async fn usage(app: &Arc<App>, caller: &Authenticated) -> Result<Repl
 struct VolumesPageJson {
     volumes: Vec<VolumeJson>,
     next: Option<VolumeId>,
-    /// Of the masters' map.
+    /// Version of the masters' volume map.
     version: u64,
 }
 
-/// Volumes in the order of their ids, paged by `after` and `limit`; with `lacking=true` only sealed ones that lack copies.
+/// Lists volumes by ID. `lacking=true` selects sealed volumes that are under-replicated or divergent.
 pub(super) async fn volumes(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -151,51 +151,51 @@ pub(super) async fn volume(app: &Arc<App>, caller: &Authenticated, id: &str) -> 
 
 pub(super) async fn find_volume(app: &Arc<App>, id: VolumeId) -> Result<VolumeInfo, Failure> {
     app.deps.master.volume(id).await.map_err(|failure| match failure.code {
-        // To a client it is not a stale location but a name of nothing.
+        // Internally this code means a stale location. For a client, the volume does not exist.
         ErrorCode::VolumeNotFound => Failure::new(ErrorCode::NotFound, format!("there is no volume {id}")),
         _ => failure,
     })
 }
 
-/// A copy that is made, completed or written anew.
+/// A replica that is being created, completed or rewritten.
 #[derive(Serialize, JsonSchema)]
 struct RepairStepJson {
     target: NodeId,
     address: String,
-    /// The server whose copy it takes the place of.
+    /// The server whose replica this one replaces.
     replaces: Option<NodeId>,
-    /// Whether the server's own copy is completed or written anew. It is read from meanwhile.
+    /// Whether the target's existing replica is repaired in place. It stays readable meanwhile.
     in_place: bool,
     running: bool,
     problem: String,
 }
 
-/// What is given up of an earlier repair.
+/// A cancelled step of an earlier repair.
 #[derive(Serialize, JsonSchema)]
 struct RepairCancelledJson {
     target: NodeId,
     address: String,
     reason: String,
-    /// Whether what is there remains one of the copies.
+    /// Whether the target remains a replica.
     stays: bool,
 }
 
-/// How a volume is brought back to its number of copies.
+/// The plan for restoring a volume's replica count.
 #[derive(Serialize, JsonSchema)]
 struct RepairJson {
     volume: VolumeId,
     dry_run: bool,
-    /// How many whole copies there are.
+    /// Number of intact replicas.
     whole: u32,
     wanted: u32,
-    /// Whether all copies that are there may lack needles.
+    /// Whether all existing replicas may be missing needles.
     unsure: bool,
     cancelled: Vec<RepairCancelledJson>,
     steps: Vec<RepairStepJson>,
 }
 
-/// Begins to bring a sealed volume back to its number of copies, or with `give_up=true` ends that; with `dry_run=true` only says
-/// what would be done.
+/// Starts repairing a sealed volume, or cancels the repair with `give_up=true`. `dry_run=true` only returns
+/// the plan.
 pub(super) async fn volume_repair(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -240,22 +240,21 @@ pub(super) async fn volume_repair(
     Ok(reply::json(StatusCode::OK, &repair))
 }
 
-/// Who has a vote in a group.
+/// The result of a membership change in a Raft group.
 #[derive(Serialize, JsonSchema)]
 struct MembersChangedJson {
     dry_run: bool,
-    /// Where it is about the masters.
+    /// The affected master. Present only for changes to the masters.
     #[serde(skip_serializing_if = "Option::is_none")]
     master: Option<MemberJson>,
-    /// Where it is about the filers.
+    /// The affected filer. Present only for changes to the filers.
     #[serde(skip_serializing_if = "Option::is_none")]
     filer: Option<MemberJson>,
     voters_before: u32,
     voters_after: u32,
 }
 
-/// Gives the master that `master=` names, or the filer that `filer=` names, a vote, or takes it out of its group; with `dry_run=true`
-/// only says what that would do.
+/// Promotes or removes the member named by `master=` or `filer=`. `dry_run=true` only reports the effect.
 pub(super) async fn change_members(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -287,7 +286,7 @@ pub(super) async fn change_members(
     Ok(reply::json(StatusCode::OK, &changed))
 }
 
-/// A volume server that is taken out of the list.
+/// A deregistered volume server.
 #[derive(Serialize, JsonSchema)]
 struct ForgottenJson {
     dry_run: bool,
@@ -295,7 +294,7 @@ struct ForgottenJson {
     address: String,
 }
 
-/// Takes the volume server that `server=` names out of the registry; with `dry_run=true` only says whether that could be done.
+/// Deregisters the volume server named by `server=`. `dry_run=true` only checks that this is possible.
 pub(super) async fn forget_server(
     app: &Arc<App>,
     caller: &Authenticated,

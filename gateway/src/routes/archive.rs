@@ -1,7 +1,8 @@
-//! Folders as tar or zip files.
+//! Streams a directory as a tar or zip archive.
 //!
-//! What is in the folder is listed page by page while it is sent, and each file is asked for as it stands when its turn comes, as the caller: what is
-//! withdrawn meanwhile is not sent. What can't be read is left out before anything of it has gone, and named; what fails in its middle breaks the archive off.
+//! The directory is listed page by page while streaming. Each file is resolved as the caller when the stream
+//! reaches it, so revocations apply midway. An unreadable file is skipped and reported if none of it has been
+//! sent. A failure within a file aborts the archive.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ use crate::reply::{Refusal, Reply, ReplyBody};
 use crate::request::json;
 use crate::request::path::TreePath;
 
-/// Said behind the archive: how many files it lacks.
+/// Trailer with the number of files omitted from the archive.
 const LEFT_OUT: HeaderName = HeaderName::from_static("x-haystore-left-out");
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -41,7 +42,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => archive(call.app, call.caller, call.ask)))
             .takes::<Archiving>()
             .gives_bytes("application/x-tar", [200])
-            .about("Streams a directory, with all that is below it, as a tar or zip file.")
+            .about("Streams a directory tree as a tar or zip archive.")
             .fails([ErrorCode::NotDirectory, ErrorCode::TooLarge, ErrorCode::Overloaded])
             .label(RouteLabel::Get),
     ]
@@ -50,7 +51,7 @@ pub(super) fn calls() -> Vec<Operation> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Archiving {
-    /// The directory. Names in the archive are relative to it.
+    /// The directory to archive. Entry names are relative to it.
     path: String,
     #[serde(default)]
     format: ArchiveFormat,
@@ -84,14 +85,14 @@ async fn archive(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Repl
     Ok(reply)
 }
 
-/// The name under which a browser keeps it (RFC 6266).
+/// Returns a `Content-Disposition` value with the download's file name (RFC 6266).
 fn disposition(directory: &str, format: ArchiveFormat) -> String {
     let name = directory.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty());
     let name = utf8_percent_encode(name.unwrap_or("files"), NON_ALPHANUMERIC);
     format!("attachment; filename*=UTF-8''{name}.{}", format.ending())
 }
 
-/// What is being read, and as whom.
+/// The directory being archived, and the caller who reads it.
 struct Folder {
     app: Arc<App>,
     caller: Authenticated,
@@ -99,7 +100,8 @@ struct Folder {
 }
 
 impl Folder {
-    /// As whom the filer is asked, which knows nothing of when a token ends.
+    /// Returns the caller for a filer request. Token expiry is checked here because the filer does not know
+    /// it.
     fn asks(&self) -> Result<Caller, Failure> {
         self.caller.is_still_good(self.app.deps.clock.as_ref())?;
         Ok(token(&self.caller))
@@ -116,12 +118,12 @@ impl Folder {
         path.strip_prefix(self.directory.as_str()).unwrap_or(path)
     }
 
-    /// After which entry the next page begins, if there is one.
+    /// Returns the cursor for the next page, if there is one.
     fn next(&self, page: &Page) -> Option<String> {
         page.entries.last().filter(|_| page.more).map(|last| self.relative(&last.path).to_owned())
     }
 
-    /// Bytes that an archive of what is here now has to remember. No more is listed than there could be room for.
+    /// Computes the size in bytes of the archive's in-memory index. Stops listing once the limit is exceeded.
     async fn remembered(&self, format: ArchiveFormat, first: &Page) -> Result<usize, Failure> {
         let of = |page: &Page| -> usize {
             page.entries.iter().map(|entry| format.remembers(self.relative(&entry.path))).sum()
@@ -135,7 +137,7 @@ impl Folder {
         Ok(bytes)
     }
 
-    /// A file as it stands now, and its bytes.
+    /// Resolves the current version of a file and opens its content.
     async fn open(&self, path: String) -> Result<(EntryInfo, ReplyBody), Failure> {
         let filer = &self.app.deps.filer;
         let Resolved { entry, chunks } = filer.resolve(self.asks()?, wanted(&path, None, false)).await?;
@@ -150,18 +152,18 @@ impl Folder {
     }
 }
 
-/// What a listing says of an entry, as far as it is needed.
+/// The fields of a listed entry that the archive needs.
 struct Listed {
     path: String,
     kind: EntryKind,
     size: u64,
     modified_ms: u64,
-    /// Of a file: it was not told what it holds, which the caller may not read.
+    /// For a file: the listing withheld its content hash, because the caller may not read it.
     is_closed: bool,
 }
 
-/// What was listed, in its order. Several small files are opened at once, each by a task of its own: nobody polls those that wait here for
-/// their turn while the client takes its time, and what they have taken by then others may need.
+/// Yields entries in order, opening several small files ahead. Each open runs in its own task: buffered
+/// futures are not polled while the client is slow, and could hold resources that other requests need.
 fn opened_ahead<T, F>(
     listed: Vec<Listed>,
     open: impl Fn(String) -> F + Send,
@@ -185,7 +187,7 @@ where
     futures::stream::iter(listed).map(opening).buffered(ARCHIVE_FILES_AHEAD)
 }
 
-/// Files that are not in the archive.
+/// Files omitted from the archive.
 #[derive(Default)]
 struct Lacks {
     count: u64,
@@ -201,7 +203,8 @@ impl Lacks {
     }
 }
 
-/// Whether a file that is not there any more, or not readable, may be left out. What may be better soon, or is so for all, ends the archive instead.
+/// Whether a file that failed to open may be skipped. Transient errors and errors that would affect all files
+/// abort the archive instead.
 fn may_lack(why: &Failure, is_closed: bool) -> bool {
     match why.code {
         ErrorCode::NotFound
@@ -210,19 +213,19 @@ fn may_lack(why: &Failure, is_closed: bool) -> bool {
         | ErrorCode::IsLink
         | ErrorCode::ShareWithdrawn
         | ErrorCode::Corrupt => true,
-        // Else the caller is shut out of the folder by now.
+        // If the listing showed the file as readable, the caller has since lost access to the directory.
         ErrorCode::Forbidden => is_closed,
         _ => false,
     }
 }
 
-/// An archive on its way.
+/// State of an archive being streamed.
 struct Sending {
     folder: Arc<Folder>,
     format: ArchiveFormat,
     archive: Archive,
     place: ArchivePlace,
-    /// Bytes that the archive remembers by now.
+    /// Current size of the in-memory index, in bytes.
     remembered: usize,
     lacks: Lacks,
 }
@@ -243,13 +246,13 @@ impl Sending {
         if self.lacks.count > 0 {
             self.name_what_lacks(&sender).await?;
         }
-        // Whoever does not read what is said behind the body finds it in the archive.
+        // Clients that ignore trailers find the same information in the archive.
         let _ = closing.send(HeaderMap::from_iter([(LEFT_OUT, HeaderValue::from(self.lacks.count))]));
         send(&sender, self.archive.end()).await
     }
 
     async fn send_page(&mut self, page: Page, sender: &mpsc::Sender<Piece>) -> Result<(), Failure> {
-        // The rest of what was listed is not kept while the client takes its time.
+        // Drop the other fields, so that they do not occupy memory while the client is slow.
         let listed = page.entries.into_iter().map(|entry| Listed {
             path: entry.path,
             kind: entry.kind,
@@ -276,7 +279,7 @@ impl Sending {
                     let opened = folder.open(entry.path.clone()).await;
                     self.send_file((name, is_closed), opened, sender).await?;
                 }
-                // As a listing shows them: they are followed by who asks for them.
+                // Like a recursive listing, an archive does not follow links or mounts.
                 (EntryKind::Symlink | EntryKind::Mount, _) => {}
             }
         }
@@ -304,7 +307,7 @@ impl Sending {
     }
 
     fn head(&mut self, member: Member<'_>) -> Result<Vec<u8>, Failure> {
-        // More files may have come since they were counted.
+        // Files may have been added since the index size was computed.
         self.remembered += self.format.remembers(member.name);
         self.place.reserve(self.remembered)?;
         Ok(self.archive.head(member))
@@ -317,7 +320,7 @@ impl Sending {
         }
     }
 
-    /// The last member says which files could not be read. Nobody can have a file of its name.
+    /// Appends a final entry that lists the omitted files. Its random name avoids collisions with real files.
     async fn name_what_lacks(&mut self, sender: &mpsc::Sender<Piece>) -> Result<(), Failure> {
         let deps = &self.folder.app.deps;
         let name = format!("haystore-left-out-{:08x}.txt", deps.random.u32());
@@ -375,7 +378,7 @@ mod tests {
         });
         let (first, opened) = files.next().await.unwrap();
         assert!(first.path == "a" && matches!(opened, Some(Ok(()))));
-        // Its client takes its time.
+        // Simulate a slow client by not polling the stream.
         let others = tokio::time::timeout(Duration::from_secs(30), needed.lock()).await;
         assert!(others.is_ok(), "one that waits has it");
     }
@@ -386,7 +389,7 @@ mod tests {
         let token = app.tokens.issue([1; 32], 1_001, app.deps.random.as_ref());
         let token = HeaderValue::try_from(format!("Bearer {token}")).unwrap();
         let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, token)]);
-        // It was good when the archive was begun.
+        // The token was valid when the archive started.
         let then = ManualClock::at(1_000);
         let shown = Authenticated::from_headers(&headers, (&app.tokens, &app.issuers), then.as_ref());
         let caller = shown.await.unwrap();

@@ -1,4 +1,4 @@
-//! What was done and what was refused: to administrators all, to others what concerns their own tenant.
+//! The audit log route. Administrators see all records; other callers see those of their own tenant.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -30,27 +30,27 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => list(call.app, &call.caller, call.query())))
             .answers::<AuditPageJson>(200)
             .about(
-                "What was done and what was refused. Administrators are told all, others what concerns \
-                their tenant.",
+                "Lists audit records. Administrators see all records; other callers see those of their \
+                 own tenant.",
             )
             .query([
                 Parameter::text(
                     "tenant",
-                    "The name or id of a tenant, also of a deleted one; `cluster`: what concerns none.",
+                    "A tenant's name or ID (even a deleted tenant's), or `cluster` for cluster records.",
                 ),
-                Parameter::text("principal", "Only what this one did: an id."),
-                ms("since_ms", "Only from this moment on: milliseconds since 1970."),
-                ms("until_ms", "Only up to this moment."),
-                Parameter::text("path", "Only what was done to something whose path or name begins so."),
+                Parameter::text("principal", "Selects records by the actor's ID."),
+                ms("since_ms", "Start of the time range, in Unix milliseconds."),
+                ms("until_ms", "End of the time range, in Unix milliseconds."),
+                Parameter::text("path", "Selects records by a prefix of the object's path or name."),
                 LIMIT,
                 AFTER,
-                Parameter::flag("proof", "Each record with what it takes to verify it."),
+                Parameter::flag("proof", "Includes the fields needed to verify each record."),
             ])
             .fails([ErrorCode::NotFound]),
     ]
 }
 
-/// Records in the order of their chains; `proof=true`: with what it takes to verify them.
+/// Lists records in chain order. `proof=true` adds the fields needed to verify them.
 pub(super) async fn list(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -82,7 +82,7 @@ pub(super) async fn list(
     Ok(reply::json(StatusCode::OK, &page))
 }
 
-/// The tenant of a name, or of an id: that of one that is deleted, too. Whose log is open to whom the filer says.
+/// Resolves a tenant name or ID. An ID may belong to a deleted tenant. The filer checks access to the log.
 async fn tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Option<TenantId>, Failure> {
     match name {
         "" => Ok(None),
@@ -98,7 +98,7 @@ async fn tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Option<
                     return Ok(Some(who.principal.tenant));
                 }
                 if !who.principal.administrator {
-                    // As the filer answers for an id.
+                    // Return the same error as the filer does for an ID.
                     let closed = "no audit log of that tenant is open to this token";
                     return Err(Failure::new(ErrorCode::NotFound, closed));
                 }
@@ -113,23 +113,23 @@ fn parsed<T: FromStr>(query: &Query, name: &str, what: &str) -> Result<Option<T>
     query.text(name).filter(|text| !text.is_empty()).map(|text| text.parse().map_err(bad)).transpose()
 }
 
-/// `null` for the cluster itself.
+/// Maps the cluster's pseudo-tenant to `null`.
 fn tenant_json(tenant: TenantId) -> Option<TenantId> {
     Some(tenant).filter(|tenant| *tenant != CLUSTER)
 }
 
-/// What of a chain is in the answer.
+/// The part of a hash chain that this response covers.
 #[derive(Serialize, JsonSchema)]
 struct ChainJson {
     tenant: Option<TenantId>,
     stream: Stream,
-    /// The last record that is not kept any more: its number and hash.
+    /// Number and hash of the last record that is no longer retained.
     dropped: String,
-    /// The same of the last one there is.
+    /// Number and hash of the newest record.
     head: String,
-    /// How many are in this answer.
+    /// Number of the chain's records in this response.
     records: usize,
-    /// Whether the chain ends with them.
+    /// Whether this response reaches the end of the chain.
     end: bool,
 }
 
@@ -146,26 +146,26 @@ impl From<&Part> for ChainJson {
     }
 }
 
-/// What happened.
+/// An audited event.
 #[derive(Serialize, JsonSchema)]
 struct EventJson {
     number: u64,
     time: Moment,
     principal: Option<PrincipalId>,
     action: Action,
-    /// To what: a path or a name.
+    /// The path or name of the affected object.
     object: String,
     entry: Option<EntryId>,
     detail: String,
     outcome: Outcome,
-    /// How often.
+    /// Number of occurrences aggregated in this record.
     count: u64,
     request: Option<String>,
-    /// That of whoever did it, where it is another; of an import the one at its other end.
+    /// The actor's tenant if different, or the other party to an import.
     other_tenant: Option<TenantId>,
 }
 
-/// What it takes to verify a record, in hexadecimal.
+/// The fields needed to verify a record, in hexadecimal.
 #[derive(Serialize, JsonSchema)]
 struct ProofJson {
     before: String,
@@ -173,10 +173,10 @@ struct ProofJson {
     record: String,
 }
 
-/// A record. One that can't be read has a `problem`, and says nothing of what happened.
+/// An audit record. An unreadable record has `problem` instead of the event fields.
 #[derive(Serialize, JsonSchema)]
 struct RecordJson {
-    /// Null for the cluster itself.
+    /// The tenant, or null for cluster records.
     tenant: Option<TenantId>,
     stream: Stream,
     #[serde(flatten)]

@@ -1,4 +1,4 @@
-//! Backups of the metadata, for administrators: they hold what all tenants have.
+//! Metadata backup routes. They require an administrator, because a backup covers all tenants.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,54 +31,54 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/backups", "listBackups", Who::Administrator)
             .to(run!(call => backups(call.app, &call.caller, (&Method::GET, None))))
             .answers::<BackupsJson>(200)
-            .about("The backups of the metadata that are kept."),
+            .about("Lists the retained metadata backups."),
         Operation::post("/api/nfs/backups", "beginBackup", Who::Administrator)
             .to(run!(call => backups(call.app, &call.caller, (&Method::POST, call.query()))))
             .answers::<BackupsJson>(200)
             .about(
-                "Begins a backup of the metadata, and has what it refers to kept. Answers as \
-                `listBackups` does.",
+                "Starts a metadata backup and retains the data it references. Returns the same list as \
+                 `listBackups`.",
             )
             .query([
-                Parameter::number("keep", (1, KEEP_S_MAX), "For how many seconds; a week unless it is said."),
-                Parameter::text("id", "A UUID of your own: it is one backup however often it is asked for."),
+                Parameter::number("keep", (1, KEEP_S_MAX), "Retention in seconds. Default: one week."),
+                Parameter::text("id", "A client-chosen UUID. Repeating it renews that backup's retention."),
             ])
             .fails([ErrorCode::PreconditionFailed]),
         Operation::delete("/api/nfs/backups/{id}", "releaseBackup", Who::Administrator)
             .to(run!(call => release(call.app, &call.caller, call.names.0)))
             .gives_nothing(204)
-            .about("Keeps nothing more for a backup."),
+            .about("Releases the data retained for a backup."),
         Operation::get("/api/nfs/backups/{id}/rows", "readBackup", Who::Administrator)
             .to(run!(call => rows(call.app, &call.caller, (call.names.0, call.query()))))
             .gives_bytes("application/octet-stream", [200])
-            .about("The next bytes of a backup; none behind its end.")
-            .query([Parameter::number("from", (0, usize::MAX), "From which byte on.")])
+            .about("Returns the next bytes of a backup, or an empty body past its end.")
+            .query([Parameter::number("from", (0, usize::MAX), "Byte offset to read from.")])
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/backups/{id}/volumes", "storeBackup", Who::Administrator)
             .to(run!(call => store(call.app, &call.caller, (call.names.0, call.query()))))
             .answers::<StoredPartJson>(200)
-            .about("Stores a part of a backup in a volume; without `part`, at last, what the backup is.")
-            .query([Parameter::number("part", (1, u32::MAX as usize), "Which MiB of it, from 1 on.")])
+            .about("Stores one part of a backup in a volume. A final call without `part` stores its descriptor.")
+            .query([Parameter::number("part", (1, u32::MAX as usize), "Number of the 1 MiB part, from 1.")])
             .fails([ErrorCode::NotFound, ErrorCode::KeyUnavailable]),
     ]
 }
 
-/// Seconds that a backup may be kept: ten years.
+/// Maximum retention of a backup in seconds: ten years.
 const KEEP_S_MAX: usize = 10 * 366 * 24 * 3600;
 
-/// A backup of the metadata.
+/// A metadata backup.
 #[derive(Serialize, JsonSchema)]
 struct BackupJson {
     id: BackupId,
     taken: Moment,
-    /// For how many seconds more it is kept; null: until it is released.
+    /// Remaining retention in seconds, or null if the backup is kept until released.
     left_s: Option<u64>,
     /// Whether the cluster was restored from it.
     restored_from: bool,
-    /// Stands there once it can be read.
+    /// Size in bytes, or null while the backup is not readable.
     bytes: Option<u64>,
     sha256: Option<String>,
-    /// Whether it is being written.
+    /// Whether the backup is still being written.
     coming: bool,
     in_volumes: bool,
     problem: Option<String>,
@@ -105,12 +105,13 @@ struct BackupsJson {
     backups: Vec<BackupJson>,
 }
 
-/// A part of a backup that is in a volume.
+/// A part of a backup that was stored in a volume.
 #[derive(Serialize, JsonSchema)]
 struct StoredPartJson {
     volume: VolumeId,
     bytes: u32,
-    /// The master key that opens it, where contents of the cluster are encrypted. All parts of a backup have to be kept in the same way.
+    /// The master key needed to decrypt the part, if the cluster uses encryption. It must be the same for all
+    /// parts of a backup.
     master_key: Option<String>,
 }
 
@@ -118,7 +119,7 @@ fn id_of(text: &str) -> Result<BackupId, Failure> {
     text.parse().map_err(|error| Failure::new(ErrorCode::InvalidArgument, format!("{error}")))
 }
 
-/// Lists the backups that are kept; `POST` begins one.
+/// Lists the retained backups. `POST` starts a new one first.
 pub(super) async fn backups(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -139,7 +140,7 @@ pub(super) async fn backups(
     Ok(reply::json(StatusCode::OK, &BackupsJson { backups }))
 }
 
-/// Keeps nothing more for a backup.
+/// Releases the data retained for a backup.
 pub(super) async fn release(app: &Arc<App>, caller: &Authenticated, id: &str) -> Result<Reply, Refusal> {
     let by = app.administrator(caller).await?.principal.id;
     let id = id_of(id)?;
@@ -148,7 +149,7 @@ pub(super) async fn release(app: &Arc<App>, caller: &Authenticated, id: &str) ->
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// A piece of a backup, from byte `from=` on; empty behind its end.
+/// Returns a piece of a backup starting at byte `from=`, or an empty body past its end.
 pub(super) async fn rows(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -165,7 +166,8 @@ pub(super) async fn rows(
     Ok(reply)
 }
 
-/// Stores the part of a backup in a volume that `part=` names, from 1; without it what the backup is, which has to come last.
+/// Stores part `part=` (from 1) of a backup in a volume. Without `part`, stores the descriptor, which must
+/// come last.
 pub(super) async fn store(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -196,12 +198,12 @@ pub(super) async fn store(
     };
     let (part, bytes) = (BackupPart::new(id, number), data.len() as u32);
     let data = match key {
-        // What says what the others are is found by whoever looks for it: it tells nothing of what tenants have.
+        // The descriptor stays in plaintext so that recovery can find it. It contains no tenant data.
         Some(key) if number > 0 => app.secrets.seal_part(key, part, data).await?,
         Some(_) | None => data,
     };
     let stored_bytes = data.len() as u32;
-    // All among large contents, where fewer needles have to be looked at by whoever looks for them.
+    // Use the large size class, whose volumes have fewer needles for recovery to scan.
     let stored = app.writer.store_in(SizeClass::Large, part.key(), Codec::PLAIN, data).await?;
     let copy = Copy {
         id: CopyId::from_random(app.deps.random.u128()),
@@ -214,7 +216,7 @@ pub(super) async fn store(
     Ok(reply::json(StatusCode::OK, &StoredPartJson { volume: stored.volume, bytes, master_key }))
 }
 
-/// What a backup is encrypted with. `None`: nothing in the cluster is.
+/// Returns the backup's encryption key, or `None` if the cluster has no secrets.
 async fn key_of(app: &App, id: BackupId) -> Result<Option<WrappedKey>, Failure> {
     if let Some(known) = app.secrets.known_of_backup(id) {
         return Ok(Some(known));
@@ -226,7 +228,7 @@ async fn key_of(app: &App, id: BackupId) -> Result<Option<WrappedKey>, Failure> 
     }
 }
 
-/// What stands in `backup.json` where a backup is in a directory.
+/// Builds the backup's descriptor, which is `backup.json` in a backup directory.
 async fn about(
     app: &App,
     backup: &Backup,

@@ -1,6 +1,7 @@
-//! PATCH of files: appends to one, or replaces a part of it.
+//! `PATCH` of a file: appends to it or overwrites a byte range.
 //!
-//! The new bytes come first, and only then is looked at the file: so it does not matter how long they take, nor who else changes it meanwhile.
+//! The body is received before the file is resolved, so a slow body does not conflict with concurrent
+//! changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,7 @@ use crate::request::unread::RequestBody;
 use crate::resumable::complete::List;
 use crate::resumable::{Ongoing, begin};
 
-/// What came of a body too large to be held is kept so long where nobody gives it up.
+/// Lifetime of the temporary upload that holds a large body, in case it is never aborted.
 const BODY_LIFE: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -50,29 +51,29 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => change(call.app, call.caller, call.names.0, call.ask)))
                 .takes_bytes("application/octet-stream"),
         )
-        .about("Changes a part of a file: appends the body, or puts it in the place of the bytes that `Content-Range` names.")
+        .about("Appends the body to a file, or overwrites the byte range given by `Content-Range`.")
         .query([Parameter::flag(
             "append",
-            "Puts the body behind all that the file has by then. A file that is not there yet is made.",
+            "Appends the body, creating the file if necessary.",
         )])
         .headers([
             Parameter::text(
                 "Content-Range",
-                "`bytes A-B/*`: where the body goes. It may go beyond the end of the file, and begins there at the latest.",
+                "`bytes A-B/*`: the range to overwrite. It may extend the file but must not leave a gap.",
             ),
-            Parameter::text("X-Haystore-Sha256", "SHA-256 of the body, in hexadecimal: other bytes are refused."),
-            Parameter::text("Content-Digest", "The same as `sha-256=:BASE64:`."),
+            Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 of the body. A mismatch is rejected."),
+            Parameter::text("Content-Digest", "SHA-256 of the body in the form `sha-256=:BASE64:`."),
         ])
         .fails([ErrorCode::DigestMismatch, ErrorCode::IncompleteBody, ErrorCode::TooSlow]),
     ]
 }
 
-/// Where a body goes in a file.
+/// The position in the file where the body is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// Behind all that there is.
+    /// At the end of the file.
     End,
-    /// From the first of these bytes on, to the last.
+    /// Over this inclusive byte range.
     At(u64, u64),
 }
 
@@ -94,7 +95,7 @@ impl Place {
     }
 }
 
-/// New bytes that are here already: a few in memory, or else as an upload that becomes no file of its own.
+/// The received body: in memory if small, otherwise in a temporary upload without a path.
 enum Fresh {
     Small(FullChunk),
     Taken(Ongoing, Upload),
@@ -165,7 +166,7 @@ impl Fresh {
         }
     }
 
-    /// What tells them from others, where they come once more.
+    /// Returns the body's fingerprint, which identifies an idempotent retry.
     async fn print(&self, app: &App) -> Result<ContentHash, Failure> {
         match self {
             Self::Small(full) => hash_of(&full.data).await,
@@ -178,15 +179,15 @@ impl Fresh {
     }
 }
 
-/// What is left of an upload is of no use to anybody.
+/// Aborts a temporary upload. Failures are only logged.
 async fn give_up(app: &App, at: &Ongoing) {
     if let Err(failure) = at.abort(app).await {
-        // It expires by itself.
+        // The upload will expire anyway.
         tracing::debug!(code = %failure.code, "the body of a change could not be given up");
     }
 }
 
-/// Appends to a file, or replaces a part of it.
+/// Appends to a file or overwrites a byte range.
 async fn change(app: &Arc<App>, caller: Authenticated, raw_path: &str, ask: Ask) -> Result<Reply, Refusal> {
     let Ask { head, body } = ask;
     let headers = &head.headers;
@@ -204,7 +205,8 @@ async fn change(app: &Arc<App>, caller: Authenticated, raw_path: &str, ask: Ask)
     let mut wanted = Wanted::of(app, tree::tree_path(app, caller, raw_path).await?, headers).await?;
     let asked = wanted.path.clone();
     let shared = Arc::clone(app);
-    // What has come of a body is to be given up, and what is begun to be ended, also when the client goes away.
+    // Run in a separate task, so that the change finishes and the upload is aborted even if the client
+    // disconnects.
     let work = async move {
         let app = &shared;
         let (at, was_asked) = open(app, &mut wanted, length).await?;
@@ -228,10 +230,10 @@ fn check_length(length: u64, (first, last): (u64, u64)) -> Result<(), Failure> {
     }
 }
 
-/// Asks whether the file may be changed, before anybody waits for its bytes. Gives the path at which it stands: with a link in that which was asked for, elsewhere;
-/// and whether some request was answered under the same `Idempotency-Key`.
+/// Checks that the file may be changed, before the body is read. Returns its path with links resolved, and
+/// whether a request with the same `Idempotency-Key` was already answered.
 async fn open(app: &App, wanted: &mut Wanted, length: Option<u64>) -> Result<(String, bool), Failure> {
-    // Under an `Idempotency-Key` the condition waits for the commit, as that of a PUT.
+    // With an `Idempotency-Key`, preconditions are checked only at commit, as for a PUT.
     let condition = if wanted.once.is_some() { Condition::default() } else { wanted.condition.clone() };
     let put = PutFile {
         path: wanted.path.as_str().to_owned(),
@@ -262,7 +264,7 @@ async fn may_change(
     Ok(matches!(begun, Begun::Proceed { was_asked: true, .. }))
 }
 
-/// Gives the answer that the same request had before. Whatever became of the file since, and of the room for it.
+/// Returns the stored response to an idempotent retry, regardless of the file's current state and the quota.
 async fn answer_again(
     app: &App,
     at: (&Wanted, &String),
@@ -278,7 +280,7 @@ async fn answer_again(
     Ok(first_answer(app, &target.caller, &target.put).await?)
 }
 
-/// The file as it is to be made anew with bytes in it. `content`: what these are, where the request may come again.
+/// Describes the file to write. `content` is the body's fingerprint, needed only for idempotent requests.
 fn target(
     app: &App,
     (wanted, path): (&Wanted, &String),
@@ -297,7 +299,7 @@ fn target(
     Ok(Target { put: PutFile { path: path.clone(), ..target.put }, ..target })
 }
 
-/// Makes the file anew with the bytes in it.
+/// Writes a new version of the file that includes the received bytes.
 async fn put_in_place(
     app: &Arc<App>,
     (wanted, path): (&Wanted, &String),
@@ -341,7 +343,8 @@ async fn change_once(app: &Arc<App>, target: &Target, place: Place, fresh: &Fres
     make(app, &Target { put, ..target.clone() }, &pieces, &[original]).await
 }
 
-/// Makes the file that was to be appended to. Somebody else may do so at the same time: then there is one.
+/// Creates the missing file for an append. If another request creates it first, `source_changed` triggers a
+/// retry.
 async fn make_new(app: &Arc<App>, target: &Target, fresh: &Fresh) -> Result<Put, Failure> {
     let condition = Condition { if_none_match_any: true, ..target.put.condition.clone() };
     let must_exist = condition.if_match_any || !condition.if_match.is_empty();

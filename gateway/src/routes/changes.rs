@@ -1,4 +1,4 @@
-//! What changed in a tree, page by page, and the next change as it comes.
+//! The change feed route, with pagination and long polling.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +28,12 @@ pub(super) fn calls() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/changes", "listChanges", Who::Tenant).to(run!(call => changes(call.app, call.caller, &call.ask.head)))
             .answers::<ChangesPageJson>(200)
-            .about("What changed in a tree, in the order in which it took effect.")
+            .about("Returns a tree's change feed in commit order.")
             .query([
-                Parameter::text("after", "`next` of the answer before, or the `cursor` of a change; `oldest`: all that is kept; without it only what comes from now on."),
-                Parameter::text("prefix", "Only what concerns paths that begin so."),
-                Parameter::number("wait", (0, CHANGES_WAIT_MAX.as_secs() as usize), "How many seconds to wait for the next change where there is none yet."),
+                Parameter::text("after", "A previous `next`, a change's `cursor`, or `oldest` for all \
+                    retained changes. Default: start now."),
+                Parameter::text("prefix", "Selects changes by path prefix."),
+                Parameter::number("wait", (0, CHANGES_WAIT_MAX.as_secs() as usize), "Seconds to wait for a change if none is ready."),
                 LIMIT,
             ])
             .fails([ErrorCode::ChangesGone, ErrorCode::Overloaded]),
@@ -42,7 +43,7 @@ pub(super) fn calls() -> Vec<Operation> {
 #[derive(Serialize, JsonSchema)]
 struct ChangesPageJson {
     changes: Vec<ChangeJson>,
-    /// To be given as `after`.
+    /// Pass this as `after` to continue.
     next: String,
     more: bool,
 }
@@ -58,7 +59,7 @@ struct ChangeJson {
     size: Option<u64>,
     etag: Option<String>,
     time: Moment,
-    /// To be given as `after` by whoever has seen no more than this.
+    /// Pass this as `after` to resume after this change.
     cursor: String,
 }
 
@@ -75,7 +76,8 @@ impl ChangeJson {
             kind: match change.kind {
                 _ if change.path.ends_with('/') => EntryKind::Directory,
                 _ if change.is_mount => EntryKind::Mount,
-                // Of a file that is there the content is told. What was removed may have been either.
+                // A created or renamed file always has a content hash. For removals, files and links look the
+                // same.
                 ChangeKind::Created | ChangeKind::Renamed if change.file.is_none() => EntryKind::Symlink,
                 _ => EntryKind::File,
             },
@@ -112,7 +114,7 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
     Ok(reply::json(StatusCode::OK, &page))
 }
 
-/// Where `after` says that changes are read from.
+/// Parses the `after` parameter into a feed position.
 pub(crate) fn since(after: &str) -> Result<Since, Failure> {
     match after {
         "" => Ok(Since::Now),
@@ -127,8 +129,8 @@ pub(crate) fn since(after: &str) -> Result<Since, Failure> {
     }
 }
 
-/// A page that says something, or after the time that is waited for one that does not. The filer is asked again and again meanwhile:
-/// one that leaves a call without an answer for long looks as if it was gone.
+/// Returns the next non-empty page, or an empty one when the wait ends. Polls the filer in short steps,
+/// because a long unanswered call would look like a dead filer.
 pub(crate) async fn next_page(
     app: &App,
     caller: &Authenticated,
@@ -143,7 +145,7 @@ pub(crate) async fn next_page(
         let left = until.saturating_sub(app.deps.clock.monotonic());
         let ask = Changes { wait: left.min(CHANGES_WAIT_STEP), ..wanted.clone() };
         let page = app.deps.filer.changes(token(caller), ask).await?;
-        // Whoever waits at a server that is being stopped goes on elsewhere from where he is.
+        // During shutdown, return early so that the client resumes from its cursor on another gateway.
         if !page.changes.is_empty() || left.is_zero() || app.is_stopping() {
             return Ok(page);
         }

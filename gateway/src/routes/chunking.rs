@@ -1,4 +1,4 @@
-//! How files are cut into chunks, by directory.
+//! Routes for the per-directory chunking policy.
 
 use std::sync::Arc;
 
@@ -24,18 +24,18 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/chunking", "getChunking", Who::Tenant)
             .to(run!(call => show(call.app, call.caller, call.query())))
             .answers::<HowCutJson>(200)
-            .about("How files are cut that come to a path, and all that is said of that in its tree.")
-            .query([Parameter::text("path", "A file or directory; the root unless it is said.")]),
+            .about("Returns the effective chunking policy at a path, and all such policies in its tree.")
+            .query([Parameter::text("path", "A file or directory. Default: the root.")]),
         Operation::put("/api/nfs/chunking", "setChunking", Who::Administrator)
             .to(run!(call => set(call.app, call.caller, call.ask)))
             .takes::<NewChunking>()
             .answers::<HowCutJson>(200)
-            .about("Says how files are cut that come to a directory from now on.")
+            .about("Sets the chunking policy for new writes below a directory.")
             .fails([ErrorCode::NotFound, ErrorCode::TooLarge]),
     ]
 }
 
-/// What is said of a directory.
+/// A directory's chunking policy.
 #[derive(Serialize, JsonSchema)]
 struct ChunkedDirectoryJson {
     path: String,
@@ -43,14 +43,14 @@ struct ChunkedDirectoryJson {
     since: Moment,
 }
 
-/// How files are cut that come to a path.
+/// The effective chunking policy at a path.
 #[derive(Serialize, JsonSchema)]
 struct HowCutJson {
     path: String,
     chunking: Chunking,
-    /// The directory of which that is said; null: nothing is.
+    /// The directory that sets the policy, or null if none does.
     said_of: Option<String>,
-    /// All that is said in the tree.
+    /// Every chunking policy set in the tree.
     directories: Vec<ChunkedDirectoryJson>,
 }
 
@@ -58,7 +58,7 @@ struct HowCutJson {
 #[serde(deny_unknown_fields)]
 struct NewChunking {
     path: String,
-    /// Null: as in the directory above.
+    /// The new policy, or null to inherit it from the parent directory.
     chunking: Option<Chunking>,
 }
 
@@ -72,7 +72,7 @@ async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
 async fn told(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, Refusal> {
     let found = app.deps.filer.chunking(token(caller), path.as_str().to_owned()).await?;
     let front = path.front();
-    // As the caller writes them.
+    // Report paths with the caller's tree prefix.
     let directory = |said: ChunkedDirectory| ChunkedDirectoryJson {
         path: format!("/{front}{}", said.path),
         chunking: said.chunking,
@@ -95,7 +95,7 @@ async fn set(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, R
     let tenant = there.tree().unwrap_or(by.tenant);
     tracing::info!(by = %by.id, %tenant, path = path.as_str(), ?chunking, "an administrator says how files are cut");
     let change = Change::SetChunking { tenant, path: path.as_str().to_owned(), chunking };
-    // Said once more it changes nothing more. By himself, as where encryption is said.
+    // The change is idempotent. The administrator makes it from its own tree, as for the encryption policy.
     app.deps.filer.administer(token(&caller), change, None).await?;
     told(app, &there, &path).await
 }

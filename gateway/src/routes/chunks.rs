@@ -1,4 +1,4 @@
-//! How a file is cut into chunks: the ETag of one that has several is made of them.
+//! Lists a file's chunks, from which a client can recompute the ETag.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => chunks(call.app, call.caller, (call.names.0, call.query()))))
             .answers::<FileChunksPageJson>(200)
             .about(
-                "The chunks of a file, in their order. The ETag of a file that has several is made of them.",
+                "Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.",
             )
             .query([AFTER, LIMIT])
             .fails([
@@ -43,21 +43,21 @@ pub(super) fn calls() -> Vec<Operation> {
 
 #[derive(Serialize, JsonSchema)]
 struct FileChunkJson {
-    /// SHA-256 of its bytes.
+    /// SHA-256 of the chunk.
     hash: String,
-    /// Where it begins in the file.
+    /// Byte offset of the chunk in the file.
     offset: u64,
     size: u32,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct FileChunksPageJson {
-    /// Of the file. Where another page has another one, the file was replaced in between.
+    /// The file's ETag. If it changes between pages, the file was replaced.
     etag: Option<String>,
-    /// Bytes of the file.
+    /// File size in bytes.
     size: u64,
     chunks: Vec<FileChunkJson>,
-    /// To be given as `after`: where the next chunk begins.
+    /// Offset of the next chunk, to pass as `after`. Null on the last page.
     next: Option<u64>,
 }
 
@@ -83,7 +83,7 @@ async fn chunks(
         return Err(Refusal::new(ErrorCode::IsDirectory, "a directory is there, which has no chunks"));
     };
     let (mut chunks, mut end) = (Vec::new(), offset);
-    // The filer gives a few at once.
+    // The filer returns a limited number of chunks per call.
     while let Some(last) = some.last() {
         let number = last.number.saturating_add(1);
         end = end_of(last);

@@ -1,4 +1,4 @@
-//! Files made of others on the server: copied by a PUT that names a source, or joined.
+//! Server-side copy (a PUT that names a source) and concatenation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,25 +32,25 @@ use crate::request::idempotency::Fingerprint;
 use crate::request::path::TreePath;
 use crate::request::{idempotency, json};
 
-/// Names what a PUT copies.
+/// Header with the source path of a copy.
 pub(super) const SOURCE: HeaderName = HeaderName::from_static("x-haystore-copy-source");
 const SOURCE_RANGE: HeaderName = HeaderName::from_static("x-haystore-copy-source-range");
 const SOURCE_MATCH: HeaderName = HeaderName::from_static("x-haystore-copy-source-if-match");
 
-/// What a PUT says that copies.
+/// Request headers of a copying PUT.
 pub(super) const COPY_HEADERS: [Parameter; 3] = [
     Parameter::text(
         "X-Haystore-Copy-Source",
-        "The path of a file, percent-encoded as in a URL: that is copied on the server, and there is no body.",
+        "Percent-encoded path of a file to copy on the server. The request must have no body.",
     ),
     Parameter::text(
         "X-Haystore-Copy-Source-Range",
-        "`bytes=A-B` or `bytes=A-`: copies only these bytes, which the file must have.",
+        "`bytes=A-B` or `bytes=A-`: the range to copy, which must lie entirely within the source.",
     ),
-    Parameter::text("X-Haystore-Copy-Source-If-Match", "An ETag: copies only a file that has it."),
+    Parameter::text("X-Haystore-Copy-Source-If-Match", "The ETag that the source must have."),
 ];
 
-/// What is the same for all that make a file of others.
+/// Adds the responses, headers and errors common to operations that build a file from other files.
 pub(super) fn writes(operation: Operation) -> Operation {
     operation
         .answers::<EntryJson>(200)
@@ -58,9 +58,9 @@ pub(super) fn writes(operation: Operation) -> Operation {
         .headers([
             Parameter::text(
                 "If-Match",
-                "ETags, or `*`: replaces or changes only a file that has one of them.",
+                "A list of ETags, or `*`. The existing file must match.",
             ),
-            Parameter::text("If-None-Match", "`*`: only makes a new file."),
+            Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
         ])
         .once()
         .fails([
@@ -87,7 +87,7 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => concat(call.app, call.caller, call.ask)))
                 .takes::<Joining>(),
         )
-        .about("Makes one file of several, or of parts of them, on the server. They stay as they are."),
+        .about("Creates a file by concatenating files or byte ranges. The sources are unchanged."),
     ]
 }
 
@@ -95,7 +95,7 @@ pub(super) fn bad(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
 }
 
-/// What a writer wants of the file that is made.
+/// The destination of a write, with its preconditions and idempotency key (`once`).
 pub(super) struct Wanted {
     pub(super) caller: Authenticated,
     pub(super) path: TreePath,
@@ -104,7 +104,7 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Reads what every write may say.
+    /// Parses the headers common to all writes.
     pub(super) async fn of(
         app: &App,
         (path, caller): (TreePath, Authenticated),
@@ -122,7 +122,7 @@ impl Wanted {
         Ok(Self { caller, path, condition: write_condition(&conditions), once: idempotency::key(headers)? })
     }
 
-    /// The beginning of what makes a request the same as one before.
+    /// Starts the fingerprint that identifies an idempotent retry.
     pub(super) fn print(&self, what: &str) -> Fingerprint {
         let print = Fingerprint::of(what).in_tree(self.caller.tree()).with(self.path.as_str().as_bytes());
         condition_print(print, &self.condition)
@@ -141,7 +141,7 @@ impl Wanted {
     }
 }
 
-/// Bytes of a file: from the first to the last, or to its end.
+/// An inclusive byte range. Without `last`, it extends to the end of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) first: u64,
@@ -149,7 +149,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Reads `A-B`, or `A-`.
+    /// Parses `A-B` or `A-`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let number = |text: &str| text.parse().ok().filter(|_| text.bytes().all(|b| b.is_ascii_digit()));
         let (first, last) = text.split_once('-')?;
@@ -158,13 +158,13 @@ impl Span {
         last.is_none_or(|last| first <= last).then_some(Self { first, last })
     }
 
-    /// Reads `bytes=A-B`. Nothing is guessed: a copy with other bytes than were meant would go unnoticed.
+    /// Parses `bytes=A-B` strictly, because a copy of the wrong bytes would go unnoticed.
     fn of_source(text: &str) -> Result<Self, Failure> {
         let span = text.trim().strip_prefix("bytes=").and_then(Self::parse);
         span.ok_or_else(|| bad(format!("{text:?} is no range: say bytes=A-B, or bytes=A-")))
     }
 
-    /// Where it begins and ends in a file of so many bytes.
+    /// Returns the start and exclusive end of the range in a file of `size` bytes.
     fn within(self, size: u64) -> Result<(u64, u64), Failure> {
         let end = self.last.map_or(size, |last| last.saturating_add(1));
         if self.first < end && end <= size {
@@ -175,9 +175,9 @@ impl Span {
     }
 }
 
-/// A file from which something is taken.
+/// A source file of a copy or concatenation.
 struct Source {
-    /// As whom it is looked for, and under which path.
+    /// The path to resolve and the caller to resolve it as, in the form that `path_to_resolve` returns.
     at: (TreePath, Authenticated, String),
     range: Option<Span>,
     if_match: Option<ContentHash>,
@@ -189,9 +189,9 @@ fn tag(text: &str) -> Result<ContentHash, Failure> {
 }
 
 impl Source {
-    /// Looks at it.
+    /// Resolves the source and checks its ETag and range.
     async fn find(&self, app: &App) -> Result<(EntryInfo, Piece, Original), Failure> {
-        // Whoever asks for a chunk reads: the owner of another tree is told.
+        // Requesting a chunk counts as a read, so cross-tenant access is audited.
         let wanted = |path: &str| Resolve { path: path.to_owned(), offset: 0, chunks: 1, suffix: None };
         let found = find(app, self.at.clone(), wanted).await?;
         let Some(Standing { entry, path, caller, .. }) =
@@ -216,7 +216,7 @@ impl Source {
     }
 }
 
-/// Copies a file. What is not said anew of it comes along.
+/// Copies a file. The content type and user metadata are inherited unless the request overrides them.
 pub(super) async fn copy(
     app: &Arc<App>,
     caller: Authenticated,
@@ -267,9 +267,9 @@ pub(super) async fn copy(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Joining {
-    /// Where the new file is to stand.
+    /// Path of the new file.
     path: String,
-    /// What it is made of, in this order.
+    /// The sources, in order.
     #[schemars(length(min = 1))]
     parts: Vec<JoinedPart>,
     content_type: Option<String>,
@@ -281,13 +281,13 @@ struct Joining {
 #[serde(deny_unknown_fields)]
 struct JoinedPart {
     path: String,
-    /// `bytes=A-B` or `bytes=A-`: only these bytes, which the file must have.
+    /// `bytes=A-B` or `bytes=A-`: the range to use, which must lie entirely within the source.
     range: Option<String>,
-    /// An ETag that the file must have.
+    /// The ETag that the source must have.
     if_match: Option<String>,
 }
 
-/// Makes one file of several.
+/// Concatenates several files into one.
 async fn concat(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     app.whoami(&caller).await?;
     let headers = &ask.head.headers;

@@ -1,4 +1,4 @@
-//! How contents are kept at rest.
+//! Routes for encryption at rest: per-directory policies and master keys.
 
 use std::sync::Arc;
 
@@ -26,27 +26,27 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/encryption", "getEncryption", Who::Tenant)
             .to(run!(call => show(call.app, call.caller, call.query())))
             .answers::<HowEncryptedJson>(200)
-            .about("How contents are kept that come to a path, and all that is said of that in its tree.")
-            .query([Parameter::text("path", "A file or directory; the root unless it is said.")]),
+            .about("Returns the effective encryption policy at a path, and all such policies in its tree.")
+            .query([Parameter::text("path", "A file or directory. Default: the root.")]),
         Operation::put("/api/nfs/encryption", "setEncryption", Who::Administrator)
             .to(run!(call => set(call.app, call.caller, call.ask)))
             .takes::<NewEncryption>()
             .answers::<HowEncryptedJson>(200)
-            .about("Says how contents are kept that come to a directory from then on.")
+            .about("Sets the encryption policy for new writes below a directory.")
             .fails([ErrorCode::NotFound, ErrorCode::TooLarge, ErrorCode::KeyUnavailable]),
         Operation::get("/api/nfs/encryption/status", "getEncryptionStatus", Who::Administrator)
             .to(run!(call => status(call.app, &call.caller)))
             .answers::<EncryptionStatusJson>(200)
-            .about("How contents are kept in the trees of all tenants, and which master keys are needed."),
+            .about("Returns the encryption policies of all trees, and the master keys in use."),
         Operation::post("/api/nfs/encryption/rotate", "rotateMasterKey", Who::Administrator)
             .to(run!(call => rewrap(call.app, &call.caller)))
             .answers::<RotatedJson>(200)
-            .about("Has all that is encrypted open with the newest master key alone. No file is touched.")
+            .about("Rewraps all secrets with the newest master key. No file is rewritten.")
             .fails([ErrorCode::KeyUnavailable]),
     ]
 }
 
-/// What is said of a directory.
+/// A directory's encryption policy.
 #[derive(Serialize, JsonSchema)]
 struct EncryptedDirectoryJson {
     path: String,
@@ -54,18 +54,18 @@ struct EncryptedDirectoryJson {
     since: Moment,
 }
 
-/// How contents are kept that come to a path.
+/// The effective encryption policy at a path.
 #[derive(Serialize, JsonSchema)]
 struct HowEncryptedJson {
     path: String,
     encryption: Encryption,
-    /// The directory of which that is said; null: nothing is.
+    /// The directory that sets the policy, or null if none does.
     said_of: Option<String>,
-    /// All that is said in the tree.
+    /// Every encryption policy set in the tree.
     directories: Vec<EncryptedDirectoryJson>,
 }
 
-/// A tree of which something is said.
+/// A tree that has encryption policies.
 #[derive(Serialize, JsonSchema)]
 struct EncryptedTreeJson {
     tenant: TenantId,
@@ -76,26 +76,27 @@ struct EncryptedTreeJson {
 #[derive(Serialize, JsonSchema)]
 struct MasterKeyJson {
     name: String,
-    /// So many secrets open with it: it is needed as long as there are any.
+    /// Number of secrets wrapped with this key. The key must be kept while any remain.
     secrets: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct EncryptionStatusJson {
     trees: Vec<EncryptedTreeJson>,
-    /// Whether there are more.
+    /// Whether the list of trees is truncated.
     more: bool,
     master_keys: Vec<MasterKeyJson>,
-    /// Secrets of deleted tenants, with which others still read what they imported: they go soon.
+    /// Number of deleted tenants' secrets that other tenants still need for imported files. They are removed
+    /// in the background.
     retired_secrets: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct RotatedJson {
     master_key: String,
-    /// Secrets that open with it from now on …
+    /// Number of secrets rewrapped with `master_key`.
     rewrapped: u64,
-    /// … and those that did before.
+    /// Number of secrets that were already wrapped with `master_key`.
     unchanged: u64,
 }
 
@@ -103,11 +104,11 @@ struct RotatedJson {
 #[serde(deny_unknown_fields)]
 struct NewEncryption {
     path: String,
-    /// Null: as in the directory above.
+    /// The new policy, or null to inherit it from the parent directory.
     encryption: Option<Encryption>,
 }
 
-/// Paths as the caller writes them, with what names the tree in `front`.
+/// Converts policies to JSON, prefixing each path with the caller's tree prefix `front`.
 fn directories(front: &str, said: Vec<EncryptedDirectory>) -> Vec<EncryptedDirectoryJson> {
     let one = |said: EncryptedDirectory| EncryptedDirectoryJson {
         path: format!("/{front}{}", said.path),
@@ -142,7 +143,8 @@ async fn set(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, R
     let (path, there) = tree::open_to_say(app, caller, TreePath::of_json(&path)?).await?;
     let path = path.into_directory();
     let tenant = there.tree().unwrap_or(by.tenant);
-    // Where there is a secret already this one is not taken. Without a master key there is none, and nothing is promised that can't be kept.
+    // The filer ignores this secret if one already exists. Generating it fails without a master key, so an
+    // unenforceable policy is never set.
     let key = match encryption {
         Some(Encryption::Content | Encryption::Tenant) => {
             Some(app.secrets.draw(app.deps.random.as_ref()).await?)
@@ -151,7 +153,8 @@ async fn set(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, R
     };
     tracing::info!(by = %by.id, %tenant, path = path.as_str(), ?encryption, "an administrator says how contents are kept");
     let change = Change::SetEncryption { tenant, path: path.as_str().to_owned(), encryption, key };
-    // Said once more it changes nothing more. He is not taken to that tree for it: so its audit log tells that he comes from another tenant.
+    // The change is idempotent. The administrator makes it from its own tree, so that the target's audit log
+    // shows the actor's tenant.
     app.deps.filer.administer(token(&caller), change, None).await?;
     told(app, &there, &path).await
 }

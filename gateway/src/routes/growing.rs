@@ -1,4 +1,4 @@
-//! What both standards for resumable uploads have in common: an upload of which each request says where it goes on.
+//! Logic shared by tus and the IETF draft: sequential uploads in which each request states its offset.
 
 use std::sync::Arc;
 
@@ -29,10 +29,10 @@ use crate::resumable::{Note, Ongoing, begin};
 pub(super) const UPLOAD_OFFSET: HeaderName = HeaderName::from_static("upload-offset");
 pub(super) const UPLOAD_LENGTH: HeaderName = HeaderName::from_static("upload-length");
 
-/// The only value of a header, as text.
+/// Returns the single value of a header as text.
 ///
 /// # Errors
-/// `invalid_argument` where it stands twice, or is not ASCII.
+/// Returns `invalid_argument` if the header is repeated or not ASCII.
 pub(super) fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<&'h str>, Failure> {
     let mut values = headers.get_all(name).iter();
     let bad = |why| Failure::new(ErrorCode::InvalidArgument, format!("{name} {why}"));
@@ -43,10 +43,10 @@ pub(super) fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Opti
     }
 }
 
-/// The same as a number of bytes.
+/// Returns the single value of a header as a byte count.
 ///
 /// # Errors
-/// `invalid_argument` for what is none.
+/// Returns `invalid_argument` if it is not a decimal number.
 pub(super) fn bytes(headers: &HeaderMap, name: &HeaderName) -> Result<Option<u64>, Failure> {
     let number = |text: &str| match text.parse() {
         Ok(number) if text.bytes().all(|digit| digit.is_ascii_digit()) => Ok(number),
@@ -55,9 +55,9 @@ pub(super) fn bytes(headers: &HeaderMap, name: &HeaderName) -> Result<Option<u64
     text(headers, name)?.map(number).transpose()
 }
 
-/// What an upload is to become.
+/// The parameters of a new upload.
 pub(super) struct Wanted {
-    /// `None`: a part of which others make a file.
+    /// `None` for a partial upload that will be concatenated with others.
     pub(super) path: Option<TreePath>,
     pub(super) condition: Condition,
     pub(super) attributes: Attributes,
@@ -67,7 +67,7 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// The put that it ends in.
+    /// Returns the write that completing the upload performs.
     pub(super) fn put(&self, app: &App) -> PutFile {
         PutFile {
             path: self.path.as_ref().map(|path| path.as_str().to_owned()).unwrap_or_default(),
@@ -79,10 +79,7 @@ impl Wanted {
     }
 }
 
-/// Begins one.
-///
-/// # Errors
-/// What the filer says.
+/// Starts an upload.
 pub(super) async fn create(app: &App, caller: Authenticated, wanted: Wanted) -> Result<Ongoing, Failure> {
     let new = NewUpload {
         id: UploadId::from_random(app.deps.random.u128()),
@@ -96,10 +93,10 @@ pub(super) async fn create(app: &App, caller: Authenticated, wanted: Wanted) -> 
     begin(app, caller, new).await
 }
 
-/// Adds the body of a request. One with a digest is taken as a whole or not at all.
+/// Appends a request body to an upload and returns the new offset. A body with a digest is added atomically.
 ///
 /// # Errors
-/// What the body, the volumes or the filer say. What had come of it is kept.
+/// Fails if receiving or storing the body fails. Without a digest, the bytes stored so far are kept.
 pub(super) async fn take(
     app: &Arc<App>,
     (at, upload): (Ongoing, Upload),
@@ -128,7 +125,7 @@ pub(super) async fn take(
         None => Ok(end),
         Some(failure) => {
             let end = match failure.code {
-                // Another request has gone on meanwhile, or one that broke off was still being stored.
+                // Another request advanced the upload, or an interrupted one was still being stored.
                 ErrorCode::UploadConflict => at.open(app).await?.seen.bytes,
                 _ => end,
             };
@@ -137,10 +134,10 @@ pub(super) async fn take(
     }
 }
 
-/// Makes the file of an upload appear.
+/// Completes an upload and publishes its file.
 ///
 /// # Errors
-/// As [`complete::complete`].
+/// See [`complete::complete`].
 pub(super) async fn finish(
     app: &Arc<App>,
     at: Ongoing,
@@ -155,10 +152,10 @@ pub(super) async fn finish(
     apart(app, work).await?
 }
 
-/// Refuses what goes on somewhere else than the upload ends.
+/// Checks that `offset` is the current end of the upload.
 ///
 /// # Errors
-/// `upload_conflict`, with where that is.
+/// Returns `upload_conflict` with the correct offset.
 pub(super) fn check_offset(upload: &Upload, offset: u64) -> Result<(), Refusal> {
     let had = upload.seen.bytes;
     if offset == had {

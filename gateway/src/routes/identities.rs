@@ -1,4 +1,4 @@
-//! What issuers of tokens call the users of a tenant, for those who manage it.
+//! Routes with which managers map external token issuers' subjects to users.
 
 use std::sync::Arc;
 
@@ -26,14 +26,14 @@ const PATH: &str = "/api/nfs/users/{name}/identities";
 pub(super) fn calls() -> Vec<Operation> {
     let named = [
         TENANT,
-        Parameter::text("issuer", "The issuer's address, to the letter.").required(),
-        Parameter::text("subject", "What it calls the user.").required(),
+        Parameter::text("issuer", "The issuer's URL, matched exactly.").required(),
+        Parameter::text("subject", "The user's subject at that issuer.").required(),
     ];
     vec![
         Operation::get(PATH, "listIdentities", Who::Manager)
             .to(run!(call => list(call.app, &call.caller, (call.names.0, call.query()))))
             .answers::<IdentitiesJson>(200)
-            .about("What issuers of tokens call a user.")
+            .about("Lists a user's external identities.")
             .query([TENANT])
             .fails([ErrorCode::NotFound]),
         Operation::post(PATH, "addIdentity", Who::Manager)
@@ -41,8 +41,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .takes::<NewIdentity>()
             .answers::<IdentityJson>(201)
             .about(
-                "Says what an issuer of tokens calls a user: its tokens for that subject open what the \
-                user's keys do.",
+                "Maps an external issuer's subject to a user. Tokens for that subject then have the \
+                 user's access.",
             )
             .query([TENANT])
             .once()
@@ -51,7 +51,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::delete(PATH, "removeIdentity", Who::Manager)
             .to(run!(call => remove(call.app, &call.caller, call.names.0, &call.ask.head)))
             .gives_nothing(204)
-            .about("Takes an identity from a user: its tokens open nothing any more.")
+            .about("Removes an identity from a user and invalidates its tokens.")
             .query(named)
             .once()
             .fails([ErrorCode::NotFound]),
@@ -65,12 +65,12 @@ struct NewIdentity {
     subject: String,
 }
 
-/// What an issuer of tokens calls a user.
+/// A user's identity at an external token issuer.
 #[derive(Serialize, JsonSchema)]
 struct IdentityJson {
     issuer: String,
     subject: String,
-    /// Is left out where that was said just now.
+    /// Creation time. Omitted from the response that creates the identity.
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<Moment>,
 }
@@ -105,7 +105,7 @@ fn print(what: &str, user: &str, Identity { issuer, subject }: &Identity) -> Fin
 async fn add(app: &Arc<App>, caller: &Authenticated, raw: &str, ask: Ask) -> Result<Reply, Refusal> {
     let user = path::decode(raw)?.into_owned();
     let tenant = tenant_of(app, caller, &Query::parse(ask.head.uri.query())?).await?;
-    // It lets somebody in for good, as a secret does.
+    // An identity grants lasting access, so adding one is restricted like creating a key.
     caller.may_get_secrets()?;
     let NewIdentity { issuer, subject } = json::read(ask.body).await?;
     app.issuers.check(&issuer)?;
@@ -117,7 +117,7 @@ async fn add(app: &Arc<App>, caller: &Authenticated, raw: &str, ask: Ask) -> Res
     Ok(reply::json(StatusCode::CREATED, &IdentityJson { issuer, subject, created: None }))
 }
 
-/// Takes the identity of `issuer=` and `subject=` from a user.
+/// Removes the identity given by `issuer=` and `subject=` from a user.
 async fn remove(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, Refusal> {
     let user = path::decode(raw)?.into_owned();
     let query = Query::parse(head.uri.query())?;

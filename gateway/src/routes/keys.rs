@@ -1,4 +1,5 @@
-//! Bearer tokens of tenants and their users, for administrators; those of users also for whoever manages the tenant.
+//! Routes for API keys and temporary tokens. Administrators manage all keys; managers manage their users'
+//! keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/keys", "listKeys", Who::Manager)
             .to(run!(call => list(call.app, &call.caller, call.query())))
             .answers::<KeysPageJson>(200)
-            .about("The keys of a tenant, without their secrets.")
+            .about("Lists a tenant's keys, without their secrets.")
             .query([TENANT, AFTER, LIMIT])
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/keys", "createKey", Who::Manager)
@@ -40,8 +41,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .takes::<NewKey>()
             .answers::<MadeKeyJson>(201)
             .about(
-                "Makes a key of a user, or of the tenant's own, which takes an administrator. Its \
-                token is in this answer alone.",
+                "Creates a key for a user or, as an administrator, for the tenant itself. The token is \
+                 shown only in this response.",
             )
             .once()
             .fails([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
@@ -49,7 +50,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => rotate(call.app, &call.caller, call.names.0, call.ask)))
             .takes::<Rotation>()
             .answers::<RotatedKeyJson>(201)
-            .about("Gives a key another token, which is in this answer alone.")
+            .about("Gives a key a new token, which is shown only in this response.")
             .query([TENANT])
             .once()
             .fails([
@@ -61,7 +62,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::delete("/api/nfs/keys/{name}", "revokeKey", Who::Manager)
             .to(run!(call => revoke(call.app, &call.caller, call.names.0, &call.ask.head)))
             .gives_nothing(204)
-            .about("Revokes a key: its token opens nothing from then on.")
+            .about("Revokes a key and invalidates its token.")
             .query([TENANT])
             .once()
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
@@ -69,18 +70,18 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => issue(call.app, &call.caller, call.query())))
             .answers::<IssuedJson>(201)
             .about(
-                "Issues a token of a short life that stands for the caller's key. Such a token has \
-                none issued itself.",
+                "Issues a temporary token for the caller's key. A temporary token cannot issue further \
+                 tokens.",
             )
             .query([Parameter::number(
                 "ttl",
                 (1, ttl_max),
-                "For how many seconds; an hour unless it is said.",
+                "Lifetime in seconds. Default: one hour.",
             )]),
     ]
 }
 
-/// What a key may do in its tenant's tree.
+/// A key's access level in its tenant's tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Access {
@@ -91,11 +92,11 @@ enum Access {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewKey {
-    /// The tenant's name or id; without it the caller's own.
+    /// The tenant's name or ID. Default: the caller's tenant.
     tenant: Option<String>,
     name: String,
     access: Access,
-    /// The user whose it is; without it the key is the tenant's own.
+    /// The user who will own the key. Omit it for a tenant's own key.
     user: Option<String>,
     expires_at: Option<String>,
 }
@@ -103,11 +104,11 @@ struct NewKey {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Rotation {
-    /// So long what the key had before is still good.
+    /// Seconds for which the old token remains valid. Default: one day.
     overlap_s: Option<u64>,
 }
 
-/// The keys of `tenant=`, paged by `after` and `limit`.
+/// Lists the keys of `tenant=`, paginated by `after` and `limit`.
 pub(super) async fn list(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -125,28 +126,28 @@ pub(super) async fn list(
     Ok(reply::json(StatusCode::OK, &KeysPageJson { tenant, keys, next }))
 }
 
-/// A secret that a key had before, and until when that is good.
+/// A key's previous secret, and the time until which it remains valid.
 #[derive(Serialize, JsonSchema)]
 struct ReplacedJson {
     access_key_id: Option<String>,
     good_until: Moment,
 }
 
-/// A key, without its secret.
+/// An API key, without its secret.
 #[derive(Serialize, JsonSchema)]
 struct KeyJson {
-    /// Whom it stands for.
+    /// The principal that the key authenticates as.
     id: PrincipalId,
     name: String,
-    /// The user whose it is; null: it is the tenant's own.
+    /// The user who owns the key, or null for a tenant's own key.
     user: Option<String>,
     access: Access,
-    /// Whether it administers the cluster.
+    /// Whether the key has cluster administrator rights.
     administrator: bool,
     created: Moment,
-    /// What signatures name it by.
+    /// The public ID that identifies the key's secret in signatures.
     access_key_id: Option<String>,
-    /// It opens nothing from then on.
+    /// When the key expires, or null if it never does.
     expires_at: Option<Moment>,
     replaced: Vec<ReplacedJson>,
 }
@@ -178,10 +179,10 @@ struct KeysPageJson {
     next: Option<String>,
 }
 
-/// A new key. Its token stands in this answer alone.
+/// A new key. Its token is shown only in this response.
 #[derive(Serialize, JsonSchema)]
 struct MadeKeyJson {
-    /// Whom it stands for; null for a user's, whose keys are all he himself.
+    /// The key's principal ID. Null for a user's key, which authenticates as the user.
     id: Option<PrincipalId>,
     tenant: TenantId,
     name: String,
@@ -192,7 +193,7 @@ struct MadeKeyJson {
     token: String,
 }
 
-/// The new secret of a key. Its token stands in this answer alone.
+/// A key's new secret. The token is shown only in this response.
 #[derive(Serialize, JsonSchema)]
 struct RotatedKeyJson {
     tenant: TenantId,
@@ -201,19 +202,19 @@ struct RotatedKeyJson {
     token: String,
 }
 
-/// A token that stands for a key.
+/// A temporary token with the access of the key that requested it.
 #[derive(Serialize, JsonSchema)]
 struct IssuedJson {
     token: String,
     expires_at: Moment,
 }
 
-/// An access key id as clients write it: some take no dashes.
+/// Formats an access key ID without dashes, which some clients reject.
 fn shown(id: KeyId) -> String {
     id.0.simple().to_string()
 }
 
-/// A new secret for people, and what the filer keeps of it.
+/// Generates a token, and the hashed and encrypted forms that the filer stores.
 fn draw(app: &App) -> (String, NewSecret) {
     let random = app.deps.random.as_ref();
     let mut secret = [0; 32];
@@ -224,7 +225,7 @@ fn draw(app: &App) -> (String, NewSecret) {
     (secret, NewSecret { id, token_hash, sealed })
 }
 
-/// Refuses to answer a request that was done before: only the first answer had the secret.
+/// Rejects an idempotent retry, because only the first response contained the secret.
 fn is_first(made: Option<[u8; 16]>, id: KeyId, name: &str) -> Result<(), Refusal> {
     match made.as_ref() == Some(id.as_bytes()) {
         true => Ok(()),
@@ -237,7 +238,7 @@ fn is_first(made: Option<[u8; 16]>, id: KeyId, name: &str) -> Result<(), Refusal
     }
 }
 
-/// Makes a key. The answer is the only place where its token ever stands.
+/// Creates a key. Its token appears only in this response.
 pub(super) async fn create(app: &Arc<App>, caller: &Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     let who = app.manager(caller).await?;
     caller.may_get_secrets()?;
@@ -282,7 +283,7 @@ pub(super) async fn create(app: &Arc<App>, caller: &Authenticated, ask: Ask) -> 
     Ok(reply::json(StatusCode::CREATED, &made))
 }
 
-/// Gives a key of `tenant=` another secret, which stands in the answer alone.
+/// Rotates a key of `tenant=`. The new token appears only in this response.
 pub(super) async fn rotate(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -309,7 +310,7 @@ pub(super) async fn rotate(
     Ok(reply::json(StatusCode::CREATED, &rotated))
 }
 
-/// Issues a bearer token that stands for the caller's key, for `ttl=` seconds.
+/// Issues a temporary token for the caller's key, valid for `ttl=` seconds.
 pub(super) async fn issue(
     app: &Arc<App>,
     caller: &Authenticated,

@@ -1,4 +1,4 @@
-//! Links between the trees of tenants.
+//! The route that creates links between tenants' trees.
 
 use std::sync::Arc;
 
@@ -24,13 +24,13 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => create(call.app, call.caller, call.ask)))
             .takes::<Wanted>()
             .answers::<LinkJson>(201)
-            .about("Makes a link to a file or directory in the tree of another tenant.")
+            .about("Creates a link to a file or directory in another tenant's tree.")
             .once()
             .fails([ErrorCode::AlreadyExists, ErrorCode::IsLink]),
     ]
 }
 
-/// What can be granted, the strongest first: each holds those after it.
+/// Grantable permissions, strongest first. Each includes the ones after it.
 const PERMISSIONS: [&str; 3] = ["owner", "editor", "viewer"];
 
 #[derive(Deserialize, JsonSchema)]
@@ -42,7 +42,7 @@ struct Wanted {
     permissions: Option<Vec<String>>,
 }
 
-/// A link that was made.
+/// A newly created link.
 #[derive(Serialize, JsonSchema)]
 struct LinkJson {
     source: String,
@@ -53,7 +53,7 @@ struct LinkJson {
 }
 
 impl Wanted {
-    /// The strongest of the permissions that are wanted; without any: to read.
+    /// Returns the strongest requested permission, or `viewer` by default.
     fn permission(&self) -> Result<&'static str, Failure> {
         let Some(named) = &self.permissions else { return Ok("viewer") };
         let is_known = |name: &String| PERMISSIONS.contains(&name.as_str());
@@ -65,7 +65,7 @@ impl Wanted {
     }
 }
 
-/// Makes a link at `target` that leads to `source`.
+/// Creates a link at `target` that points to `source`.
 pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     let own = app.whoami(&caller).await?.principal.tenant;
     let once = idempotency::key(&ask.head.headers)?;
@@ -95,7 +95,7 @@ pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
 mod tests {
     use super::*;
 
-    /// As the requirements write it.
+    /// Uses the example request from the requirements.
     #[test]
     fn the_call_of_the_requirements_is_understood() {
         let wanted = r#"{"source":"/tenant:B/shared/report.pdf","target":"/tenant:A/external/partner-report.pdf","permissions":["viewer"]}"#;

@@ -1,4 +1,4 @@
-//! Listings of directories, paged.
+//! Paginated directory listings.
 
 use std::sync::Arc;
 
@@ -24,14 +24,14 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/list/{*path}", "listDirectory", Who::Viewer)
             .to(run!(call => list(call.app, call.caller, call.names.0, &call.ask.head)))
             .answers::<EntriesPageJson>(200)
-            .about("What is in a directory, in the order of the paths' bytes.")
+            .about("Lists a directory, sorted bytewise by path.")
             .query([
-                Parameter::flag("recursive", "Everything below it."),
-                Parameter::text("prefix", "Only what has a name in the directory that begins so."),
+                Parameter::flag("recursive", "Includes all descendants."),
+                Parameter::text("prefix", "Selects direct children by name prefix."),
                 LIMIT,
                 Parameter::text(
                     "after",
-                    "`next` of the page before: the path of its last entry, relative to the directory.",
+                    "The previous page's `next`: the path of its last entry, relative to the directory.",
                 ),
             ])
             .fails([ErrorCode::NotDirectory])
@@ -42,7 +42,7 @@ pub(super) fn calls() -> Vec<Operation> {
 #[derive(Serialize, JsonSchema)]
 struct EntriesPageJson {
     entries: Vec<EntryJson>,
-    /// To be given as `after`: the path of the last entry, relative to the directory.
+    /// The last entry's path relative to the directory, to pass as `after`. Null on the last page.
     next: Option<String>,
 }
 

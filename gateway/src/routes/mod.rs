@@ -1,4 +1,4 @@
-//! The table of routes, and what answers them. Only a row of it leads to a handler behind the door, which takes an
+//! The route table and request dispatch. Protected handlers are reachable only through the table, and take an
 //! [`Authenticated`].
 
 mod admin;
@@ -56,11 +56,12 @@ use crate::server::service::Receives;
 use crate::server::usage::InWork;
 use hay_common::error::{ErrorCode, Failure};
 
-/// Every call of the HTTP API. All else follows from it: what leads to a handler, which methods a path knows, who may call it, and the
-/// OpenAPI document.
+/// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels and the OpenAPI
+/// document derive from this table.
 ///
-/// To add a call, write a row where its handler is, in `calls()` of its module: its method and path, its name for programs, who may call
-/// it, and what answers; then what it is for, takes and answers. `people.rs` has one of each kind. A new module gets a line here.
+/// To add an operation, add a row to `calls()` in its handler's module: method, path, operation ID, allowed
+/// callers and handler, followed by its description, request type and response types. `people.rs` has an
+/// example of each kind. A new module also needs a line here.
 pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     Table::new([
         ("Files", read::calls()),
@@ -99,33 +100,34 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     ])
 });
 
-/// What metrics call a request, where it leads anywhere.
+/// Returns the metrics label of a request, or `None` if its path matches no route.
 pub(crate) fn label(method: &Method, path: &str) -> Option<RouteLabel> {
     let found = TABLE.find(path)?;
     Some(found.place.operation(method).map_or(RouteLabel::Refused, |operation| operation.label))
 }
 
-/// Whose members are to be changed.
+/// The Raft group whose membership is changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Group {
     Masters,
     Filers,
 }
 
-/// A request without its body, and its body.
+/// An HTTP request, split into head and body.
 pub(crate) struct Ask {
     pub(crate) head: Parts,
     pub(crate) body: RequestBody,
 }
 
 impl Ask {
-    /// Whether only the head of the answer is wanted.
+    /// Whether this is a HEAD request.
     fn is_head(&self) -> bool {
         self.head.method == Method::HEAD
     }
 }
 
-/// Answers any request; the first refusal wins. `permit`: its place, which is kept for as long as anybody has its body.
+/// Handles any request. The first error determines the response. `permit` is the request's concurrency
+/// permit, held for as long as its body is in use.
 pub(crate) async fn answer(
     app: &Arc<App>,
     in_work: &InWork,
@@ -137,13 +139,13 @@ pub(crate) async fn answer(
     }
     let (head, body) = request.into_parts();
     let (body, unread) = RequestBody::new(body, &head);
-    // Cheap clones: the path is shared bytes.
+    // These clones are cheap, because the URI shares its bytes.
     let (method, uri) = (head.method.clone(), head.uri.clone());
     let mut ask = Ask { head, body };
     let replied = match TABLE.find(uri.path()) {
         Some(found) if found.place.is_open(app.config.metrics_open) => {
             let Ask { head, body } = ask;
-            // The body goes back before anybody asks what is left of it.
+            // Drop the body so that `unread` gets it back before checking how much is left.
             drop(body);
             open(app, found.place, &head).await
         }
@@ -170,7 +172,7 @@ pub(crate) async fn answer(
     reply
 }
 
-/// Who calls, and his place among those that all share.
+/// Authenticates the caller and takes one of its per-tenant concurrency permits.
 async fn known(app: &App, ask: &Ask) -> Result<(Authenticated, Taken), Failure> {
     let caller = app.authenticate(&ask.head.headers).await?;
     let CallerPortions { requests, bodies, .. } = &app.portions;
@@ -186,7 +188,7 @@ async fn open(app: &Arc<App>, place: &'static Place, head: &Parts) -> Result<Rep
     }
 }
 
-/// Answers a request of somebody who has shown a token.
+/// Dispatches a request that carries a bearer token.
 pub(crate) async fn behind_the_door(
     app: &Arc<App>,
     caller: Authenticated,
@@ -211,7 +213,8 @@ pub(crate) async fn behind_the_door(
         Some((found, None)) => Refusal::method(&found.place.allow),
         None => Refusal::new(ErrorCode::NotFound, "there is no such route: see docs/http-api.md"),
     };
-    // Nobody without a good token is told more than that: neither what exists, nor what is wrong with the request.
+    // A caller with an invalid token gets only 401, and learns neither what exists nor what is wrong with the
+    // request.
     match app.whoami(&caller).await {
         Ok(_) => Err(refusal),
         Err(failure) => Err(refusal.replaced_by(failure)),
@@ -224,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    /// Which row answers, and what stands where it has names.
+    /// Returns the ID of the matching operation and the values of its path parameters.
     fn leads(request: &str) -> Option<(&'static str, &str, &str)> {
         let (method, path) = request.split_once(' ').unwrap();
         let found = TABLE.find(path)?;

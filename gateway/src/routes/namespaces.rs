@@ -1,4 +1,4 @@
-//! Shared namespaces: trees that several tenants use together.
+//! Routes for shared namespaces: trees that several tenants mount.
 
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => list(call.app, &call.caller, call.query())))
             .answers::<NamespacesPageJson>(200)
             .about(
-                "Shared namespaces to which the caller's tenant belongs, or into which it is asked; to \
-                administrators all.",
+                "Lists the shared namespaces that the caller's tenant belongs to or is invited to. \
+                 Administrators see all.",
             )
             .query([AFTER, LIMIT]),
         changed(
@@ -51,19 +51,19 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => create(call.app, &call.caller, call.ask)))
                 .takes::<Wanted>()
                 .answers::<NamespaceJson>(201)
-                .about("Makes a shared namespace. Its members find it in their own trees.")
+                .about("Creates a shared namespace, which members access at `/shared/NAME`.")
                 .fails([ErrorCode::KeyUnavailable]),
         ),
         Operation::get("/api/nfs/namespaces/{name}", "getNamespace", Who::Tenant)
             .to(run!(call => show(call.app, &call.caller, call.names.0)))
             .answers::<NamespaceJson>(200)
-            .about("One shared namespace, with its members.")
+            .about("Returns a shared namespace with its members.")
             .fails([ErrorCode::NotFound]),
         changed(
             Operation::delete("/api/nfs/namespaces/{name}", "deleteNamespace", Who::TenantWriter)
                 .to(run!(call => delete(call.app, &call.caller, call.names.0, &call.ask.head)))
                 .answers::<DeletedNamespaceJson>(202)
-                .about("Deletes a shared namespace with all that is in it."),
+                .about("Deletes a shared namespace and all its contents."),
         ),
         changed(
             Operation::post("/api/nfs/namespaces/{name}/members", "addNamespaceMember", Who::TenantWriter)
@@ -71,8 +71,8 @@ pub(super) fn calls() -> Vec<Operation> {
                 .takes::<MemberWith>()
                 .answers::<NamespaceJson>(200)
                 .about(
-                    "Asks a tenant to be a member, or says what a member may do. From an administrator \
-                    it is one at once.",
+                    "Invites a tenant or changes a member's permission. A tenant added by an administrator \
+                     joins immediately.",
                 ),
         ),
         changed(
@@ -83,37 +83,37 @@ pub(super) fn calls() -> Vec<Operation> {
             )
             .to(run!(call => remove_member(call.app, &call.caller, call.names.0, &call.ask.head)))
             .gives_nothing(204)
-            .about("Has a tenant be a member no longer.")
-            .query([Parameter::text("member", "The tenant.").required()]),
+            .about("Removes a member from a shared namespace.")
+            .query([Parameter::text("member", "The tenant to remove.").required()]),
         ),
         changed(
             Operation::post("/api/nfs/namespaces/{name}/join", "joinNamespace", Who::TenantWriter)
                 .to(run!(call => join(call.app, &call.caller, call.names.0, &call.ask.head)))
                 .answers::<NamespaceJson>(200)
                 .about(
-                    "The caller's tenant accepts: from then on it finds the shared namespace in its \
-                    tree.",
+                    "Accepts an invitation and mounts the shared namespace in the tree of the caller's \
+                     tenant.",
                 ),
         ),
         changed(
             Operation::post("/api/nfs/namespaces/{name}/leave", "leaveNamespace", Who::TenantWriter)
                 .to(run!(call => leave(call.app, &call.caller, call.names.0, &call.ask.head)))
                 .gives_nothing(204)
-                .about("The caller's tenant leaves, or declines."),
+                .about("Leaves a shared namespace, or declines an invitation to it."),
         ),
         Operation::put("/api/nfs/namespaces/{name}/quota", "setNamespaceQuota", Who::Administrator)
             .to(run!(call => set_quota(call.app, &call.caller, call.names.0, call.ask)))
             .takes::<NewQuota>()
             .answers::<NamespaceJson>(200)
             .about(
-                "Says what a shared namespace may use. What is left out is not limited, also where it \
-                was before.",
+                "Replaces the quota of a shared namespace. Omitted or null fields mean unlimited, even \
+                 if they were set before.",
             )
             .fails([ErrorCode::NotFound]),
     ]
 }
 
-/// A tenant that is to be a member, and what it may do.
+/// A tenant to add as a member, with its permission.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[schemars(rename = "NewNamespaceMember")]
 #[serde(deny_unknown_fields)]
@@ -122,7 +122,7 @@ struct MemberWith {
     permission: Option<String>,
 }
 
-/// The same, or a tenant alone.
+/// A member to add: a tenant name, or an object with a tenant and its permission.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[schemars(rename = "NewNamespaceMembers")]
 #[serde(
@@ -145,7 +145,7 @@ struct Wanted {
     owner: Option<String>,
 }
 
-/// The name of a tenant that may have `tenant:` in front.
+/// Strips the optional `tenant:` prefix.
 fn tenant_name(text: &str) -> String {
     text.strip_prefix(TENANT).unwrap_or(text).to_owned()
 }
@@ -166,7 +166,7 @@ impl WantedMember {
 }
 
 impl Wanted {
-    /// The name, which is the last part of a path that can have no other front.
+    /// Extracts `NAME` from the path, which must have the form `/shared/NAME`.
     fn name(&self) -> Result<&str, Failure> {
         let path = self.path.strip_prefix('/').unwrap_or(&self.path);
         let name = path.strip_prefix(MOUNTS).map(|name| name.strip_suffix('/').unwrap_or(name));
@@ -177,7 +177,7 @@ impl Wanted {
     }
 }
 
-/// A shared namespace that the caller may know of, with its members.
+/// Fetches a shared namespace with its members, if the caller may see it.
 pub(super) async fn find(app: &App, caller: &Authenticated, name: &str) -> Result<Namespace, Failure> {
     let which = WhichNamespaces::Named(name.to_owned());
     let (found, _) = app.deps.filer.namespaces(token(caller), which).await?;
@@ -185,7 +185,8 @@ pub(super) async fn find(app: &App, caller: &Authenticated, name: &str) -> Resul
     found.into_iter().next().ok_or_else(nothing)
 }
 
-/// The id of the shared namespace that is named by its path, in the place of a tenant.
+/// Returns the namespace's ID if `path` has the form `/shared/NAME`. Used where a namespace may be given
+/// instead of a tenant.
 pub(super) async fn at_path(
     app: &App,
     caller: &Authenticated,
@@ -228,14 +229,15 @@ async fn create(app: &Arc<App>, caller: &Authenticated, ask: Ask) -> Result<Repl
     let random = app.deps.random.as_ref();
     let (id, root) = (TenantId::from_random(random.u128()), EntryId::from_random(random.u128()));
     let ids = random.u128();
-    // Most need none. Where one is needed and there is no master key, the filer says so.
+    // Most namespaces need no secret. The filer returns an error if one is needed and none could be
+    // generated.
     let key = app.secrets.draw(random).await.ok();
     let deed = NamespaceDeed::Create { id, root, owner, members, default_permission, ids, key };
     change(app, caller, (name, deed, print), &ask.head).await?;
     Ok(reply::json(StatusCode::CREATED, &with_members(&find(app, caller, name).await?)))
 }
 
-/// Has the filer do something, once for each `Idempotency-Key`.
+/// Submits a namespace change to the filer, at most once per `Idempotency-Key`.
 async fn change(
     app: &App,
     caller: &Authenticated,
@@ -299,18 +301,18 @@ async fn set_quota(app: &Arc<App>, caller: &Authenticated, raw: &str, ask: Ask) 
     let name = path::decode(raw)?;
     let quota: Quota = body::read::<NewQuota>(ask.body).await?.into();
     let tenant = find(app, caller, &name).await?.usage.tenant;
-    // Said once more it changes nothing more.
+    // Setting a quota is idempotent, so no key is needed.
     app.deps.filer.administer(token(caller), Change::SetQuota { tenant, quota }, None).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
 }
 
-/// A member of a shared namespace, or a tenant that is asked to be one.
+/// A member of a shared namespace, or an invited tenant.
 #[derive(Serialize, JsonSchema)]
 struct NamespaceMemberJson {
-    /// As in `tenant:NAME`.
+    /// The tenant, in the form `tenant:NAME`.
     tenant: String,
     permission: String,
-    /// Whether it has accepted.
+    /// Whether the tenant has accepted the invitation.
     joined: bool,
     since: Moment,
 }
@@ -330,17 +332,17 @@ impl From<&Member> for NamespaceMemberJson {
 #[derive(Serialize, JsonSchema)]
 struct NamespaceJson {
     id: TenantId,
-    /// Where members find it.
+    /// The mount path in each member's tree.
     path: String,
     #[serde(flatten)]
     stored: StoredJson,
     default_permission: String,
     created: Moment,
-    /// What the caller's tenant may do; null: it is no member.
+    /// The permission of the caller's tenant, or null if it is not a member.
     permission: Option<String>,
-    /// Whether the caller's tenant has accepted.
+    /// Whether the caller's tenant has accepted the invitation.
     joined: Option<bool>,
-    /// Is left out of listings.
+    /// The members and invited tenants. Omitted from listings.
     #[serde(skip_serializing_if = "Option::is_none")]
     members: Option<Vec<NamespaceMemberJson>>,
 }
@@ -372,7 +374,7 @@ struct NamespacesPageJson {
     next: Option<String>,
 }
 
-/// A shared namespace that is gone.
+/// A deleted shared namespace.
 #[derive(Serialize, JsonSchema)]
 struct DeletedNamespaceJson {
     id: Option<TenantId>,
@@ -385,7 +387,7 @@ mod tests {
 
     use super::*;
 
-    /// As the requirements write it.
+    /// Uses the example request from the requirements.
     #[test]
     fn the_call_of_the_requirements_is_understood() {
         let wanted = r#"{"path":"/shared/consortium","members":["tenant:A","tenant:B","tenant:C"],"default_permission":"viewer"}"#;

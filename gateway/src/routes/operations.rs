@@ -1,4 +1,4 @@
-//! What operators ask: whether it lives, whether it can work, how much it does.
+//! Routes for operators: health, readiness, metrics and the OpenAPI document.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,33 +24,33 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/openapi.json", "getOpenapi", Who::Anybody)
             .to(run!(call => document(call.app, &call.caller)))
             .gives_bytes("application/json", [200])
-            .about("This document."),
+            .about("Returns this document."),
         Operation::get("/healthz", "getHealth", Who::Open)
             .to(Run::Open(|_, _| Box::pin(async { Ok(health()) })))
             .gives_bytes("text/plain", [200])
-            .about("Answers while the process does.")
+            .about("Returns 200 while the process is running.")
             .label(RouteLabel::Operations),
         Operation::get("/readyz", "getReadiness", Who::Open)
             .to(Run::Open(|app, _| Box::pin(async { Ok(ready(app).await) })))
             .answers::<ReadinessJson>(200)
             .answers::<ReadinessJson>(503)
-            .about("Whether every role can do its work; 503 where one can't.")
+            .about("Returns 200 when every role is ready, otherwise 503.")
             .label(RouteLabel::Operations),
         Operation::get("/metrics", "getMetrics", Who::Administrator)
             .to(Run::Open(|app, _| Box::pin(metrics(app))))
             .gives_bytes("text/plain", [200])
-            .about("Figures for Prometheus. A gateway may be set to give them without a token.")
+            .about("Returns Prometheus metrics. A gateway can be configured to serve them without a token.")
             .label(RouteLabel::Operations),
     ]
 }
 
-/// A role that does not answer within this time is not ready.
+/// A role that does not respond within this time is reported as not ready.
 const READY_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long an answer on readiness is given again.
+/// How long a readiness result is cached.
 const READY_KEPT: Duration = Duration::from_millis(250);
 
-/// What programs read of this interface.
+/// Serves the OpenAPI document.
 async fn document(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, Refusal> {
     app.whoami(caller).await?;
     let mut reply = Response::new(ReplyBody::whole(Bytes::from_static(openapi().as_bytes())));
@@ -58,7 +58,7 @@ async fn document(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, Refus
     Ok(reply)
 }
 
-/// It answers: it lives.
+/// Liveness check: any response shows that the process is running.
 pub(super) fn health() -> Reply {
     reply::text(StatusCode::OK, "text/plain; charset=utf-8", "ok\n".into())
 }
@@ -66,19 +66,20 @@ pub(super) fn health() -> Reply {
 #[derive(Serialize, JsonSchema)]
 struct ReadinessJson {
     ready: bool,
-    /// (role, why it can't do its work).
+    /// A `[role, reason]` pair for each role that is not ready.
     not_ready: Vec<(String, String)>,
 }
 
-/// 200 when every role can do its work, else 503 that names those that can't. Reasons name no tenant and no file, so
-/// they are told without a token.
+/// Returns 200 if every role is ready, otherwise 503 with the reasons. No token is required, because the
+/// reasons name no tenant or file.
 pub(super) async fn ready(app: &Arc<App>) -> Reply {
     let not_ready = recent_reasons(app).await;
     let status = if not_ready.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     reply::json(status, &ReadinessJson { ready: not_ready.is_empty(), not_ready })
 }
 
-/// The same for all who ask within [`READY_KEPT`]: the question needs no token, so it must cost the roles little.
+/// Caches the reasons for [`READY_KEPT`]. The route is unauthenticated, so it must put little load on the
+/// roles.
 async fn recent_reasons(app: &App) -> Vec<(String, String)> {
     let mut kept = app.readiness.lock().await;
     let now = app.deps.clock.monotonic();
@@ -92,7 +93,7 @@ async fn recent_reasons(app: &App) -> Vec<(String, String)> {
     reasons
 }
 
-/// Why which role can't do its work.
+/// Returns each role that is not ready, with the reason.
 pub(crate) async fn reasons(app: &App) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let filer = async {
@@ -123,7 +124,7 @@ pub(crate) async fn reasons(app: &App) -> Vec<(String, String)> {
     found
 }
 
-/// Prometheus' text format.
+/// Renders the metrics in the Prometheus text format.
 pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, Refusal> {
     gauge!("hay_gateway_buffer_bytes").set((app.buffers.held() + app.heads.held()) as f64);
     gauge!("hay_gateway_buffer_peak_bytes").set((app.buffers.peak() + app.heads.peak()) as f64);

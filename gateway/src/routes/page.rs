@@ -1,5 +1,5 @@
-//! The page on which people upload files with a browser. It holds nothing, so everybody gets it: all that it does is done by other calls,
-//! with the token that is entered there (docs/design/large-files.md).
+//! The browser upload page. It is static and needs no authentication: it calls the API with the token that
+//! the user enters (docs/design/large-files.md).
 
 use std::sync::LazyLock;
 
@@ -15,12 +15,12 @@ use super::table::{OpenRun, Operation, Run, Who};
 use crate::meters::RouteLabel;
 use crate::reply::{self, Reply, ReplyBody};
 
-/// Nothing from elsewhere, nothing in line, and in nobody's frame.
+/// Content security policy: no external resources, no inline code and no framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       form-action 'none'; frame-ancestors 'none'; base-uri 'none'";
 
-/// What every file of the page is sent with. Browsers ask each time whether they have the present one: scripts of two versions don't
-/// work together.
+/// Headers for every file of the page. Browsers must revalidate each time, because scripts from different
+/// versions are incompatible.
 const HEADERS: [(HeaderName, &str); 4] = [
     (CONTENT_SECURITY_POLICY, POLICY),
     (REFERRER_POLICY, "no-referrer"),
@@ -41,7 +41,7 @@ static OURS: LazyLock<File> =
 static TUS: LazyLock<File> = LazyLock::new(|| {
     let licences = include_str!("../../page/third-party/tus-js-client/LICENSE");
     let script = include_str!("../../page/third-party/tus-js-client/tus.min.js");
-    // Its licences want to be in every copy.
+    // The licences must accompany every copy.
     File::new(SCRIPT, Bytes::from(format!("/*!\n{licences}*/\n{script}\n")))
 });
 
@@ -50,19 +50,19 @@ pub(super) fn calls() -> Vec<Operation> {
         file("/ui/upload", "getUploadPage", "text/html", |_, headers| {
             Box::pin(async { Ok(PAGE.answer(headers)) })
         })
-        .about("A page for browsers on which people upload files."),
+        .about("Returns the browser upload page."),
         file("/ui/upload.css", "getUploadStyle", "text/css", |_, headers| {
             Box::pin(async { Ok(STYLE.answer(headers)) })
         })
-        .about("How that page looks."),
+        .about("Returns the upload page's stylesheet."),
         file("/ui/upload.js", "getUploadScript", "text/javascript", |_, headers| {
             Box::pin(async { Ok(OURS.answer(headers)) })
         })
-        .about("What that page does."),
+        .about("Returns the upload page's script."),
         file("/ui/tus.min.js", "getTusScript", "text/javascript", |_, headers| {
             Box::pin(async { Ok(TUS.answer(headers)) })
         })
-        .about("tus-js-client, by which that page uploads, with its licences."),
+        .about("Returns tus-js-client, which the upload page uses, with its licences."),
     ]
 }
 
@@ -71,11 +71,11 @@ fn file(path: &'static str, id: &'static str, media: &'static str, run: OpenRun)
     operation.gives_bytes(media, [200]).label(RouteLabel::Get)
 }
 
-/// A file that is a part of the program.
+/// A static file embedded in the binary.
 struct File {
     media: &'static str,
     bytes: Bytes,
-    /// Its hash in quotes.
+    /// The ETag: the quoted SHA-256 of `bytes`.
     tag: String,
 }
 
@@ -85,7 +85,7 @@ impl File {
         Self { media, bytes, tag }
     }
 
-    /// The file, or 304 to whoever has it.
+    /// Returns the file, or 304 if `If-None-Match` contains its ETag.
     fn answer(&self, asked: &HeaderMap) -> Reply {
         let mut known = asked.get_all(IF_NONE_MATCH).iter().filter_map(|tags| tags.to_str().ok());
         let mut reply = if known.any(|tags| tags.contains(&self.tag)) {
@@ -119,7 +119,7 @@ mod tests {
             reply.status().as_u16()
         };
         assert_eq!((asked("\"other\""), asked("*")), (200, 200));
-        // As a proxy that compresses gives it back.
+        // A compressing proxy makes the ETag weak.
         assert_eq!((asked(&file.tag), asked(&format!("\"other\", W/{}", file.tag))), (304, 304));
     }
 
@@ -127,7 +127,7 @@ mod tests {
     fn the_page_has_nothing_that_its_policy_forbids() {
         let page = std::str::from_utf8(&PAGE.bytes).unwrap();
         for forbidden in [" style=", " onclick=", " onload=", "<style", "http://", "https://"] {
-            // A name space is no address that anybody goes to.
+            // An XML namespace URL is never fetched.
             let page = page.replace("http://www.w3.org/2000/svg", "");
             assert!(!page.contains(forbidden), "{forbidden}");
         }

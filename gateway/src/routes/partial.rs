@@ -1,7 +1,8 @@
-//! Resumable uploads as the IETF's working group on HTTP has them: draft-ietf-httpbis-resumable-upload-14, interop version 10.
+//! IETF resumable uploads: draft-ietf-httpbis-resumable-upload-14, interop version 10.
 //!
-//! The HTTP/1 server below sends no interim answers but 100, so no upload is announced by `104`. A client begins with `Upload-Complete: ?0`, and
-//! mostly without a body; one that sends a whole file at once is served as if it knew nothing of this.
+//! The HTTP/1 server supports only 100 as an interim response, so uploads are never announced with `104`. A
+//! client starts with `Upload-Complete: ?0`, usually without a body. A request that sends the whole file is
+//! handled as a plain PUT.
 
 use std::sync::Arc;
 
@@ -31,13 +32,13 @@ use crate::resumable::{Note, Ongoing};
 
 const COMPLETE: HeaderName = HeaderName::from_static("upload-complete");
 const LIMIT: HeaderName = HeaderName::from_static("upload-limit");
-/// The media type of bytes that go on with an upload.
+/// Media type of a body that continues an upload.
 pub(super) const PARTIAL: &str = "application/partial-upload";
-/// In front of an upload's name in its URL.
+/// URL prefix of an upload.
 const PLACE: &str = "/api/partial/";
 
 const SAID: [Parameter; 1] =
-    [Parameter::text("Upload-Complete", "`?1`: the file ends with this body. `?0`: more comes later.")
+    [Parameter::text("Upload-Complete", "`?1` if the file ends with this body, `?0` if more follows.")
         .required()];
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -46,38 +47,38 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => begin(call.app, call.caller, call.names.0, call.ask)))
             .takes_bytes("application/octet-stream")
             .gives_nothing(201)
-            .about("Begins a resumable upload of a file: `Location` says where it goes on.")
+            .about("Starts a resumable upload. `Location` gives the URL at which it continues.")
             .headers(SAID)
-            .headers([Parameter::text("Upload-Length", "Bytes of the file, where that is known.")])
+            .headers([Parameter::text("Upload-Length", "File size in bytes, if known.")])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::QuotaExceeded])
             .label(RouteLabel::Put),
         Operation::options("/api/nfs/files/{*path}", "partialUploadOptions", Who::Anybody)
             .to(run!(call => options(call.app, call.caller)))
             .gives_nothing(204)
-            .about("What a resumable upload may have: `Upload-Limit`."),
+            .about("Returns the limits of resumable uploads in `Upload-Limit`."),
         Operation::get("/api/partial/{id}", "partialUploadOffset", Who::Editor)
             .to(run!(call => offset(call.app, call.caller, call.names.0)))
             .gives_nothing(204)
-            .about("Where an upload goes on: `Upload-Offset`.")
+            .about("Returns an upload's current offset in `Upload-Offset`.")
             .fails([ErrorCode::NotFound]),
         Operation::patch("/api/partial/{id}", "appendPartialUpload", Who::Editor)
             .to(run!(call => append(call.app, call.caller, call.names.0, call.ask)))
             .takes_bytes(PARTIAL)
             .gives_nothing(204)
-            .about("Goes on with an upload. Where it says that nothing more comes, the file appears, and the answer is that to a PUT.")
+            .about("Appends to an upload. With `Upload-Complete: ?1`, publishes the file and responds like a PUT.")
             .headers(SAID)
-            .headers([Parameter::text("Upload-Offset", "Where the body begins in the file.").required()])
+            .headers([Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required()])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])
             .label(RouteLabel::Put),
         Operation::delete("/api/partial/{id}", "cancelPartialUpload", Who::Editor)
             .to(run!(call => cancel(call.app, call.caller, call.names.0)))
             .gives_nothing(204)
-            .about("Gives an upload up.")
+            .about("Aborts an upload.")
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict]),
     ]
 }
 
-/// `Upload-Complete`. Anything but the two values counts as if it were not there.
+/// Parses `Upload-Complete`. Any value other than `?0` and `?1` is ignored.
 pub(super) fn completeness(headers: &HeaderMap) -> Option<bool> {
     match headers.get(COMPLETE)?.as_bytes().trim_ascii() {
         b"?1" => Some(true),
@@ -86,7 +87,7 @@ pub(super) fn completeness(headers: &HeaderMap) -> Option<bool> {
     }
 }
 
-/// The same answer, which says whether it is about the file itself.
+/// Adds `Upload-Complete` to a response: `?1` if it is the final response for the file.
 pub(super) fn marked(mut reply: Reply, is_complete: bool) -> Reply {
     reply.headers_mut().insert(COMPLETE, mark(is_complete));
     reply
@@ -96,7 +97,7 @@ fn mark(is_complete: bool) -> HeaderValue {
     HeaderValue::from_static(if is_complete { "?1" } else { "?0" })
 }
 
-/// `left_ms`: how long an upload is kept.
+/// Adds `Upload-Limit`. `left_ms` is the upload's remaining lifetime.
 fn limit(reply: &mut Reply, left_ms: Option<u64>) {
     let age = left_ms.map(|ms| format!(", max-age={}", ms / 1000)).unwrap_or_default();
     if let Ok(limit) = HeaderValue::try_from(format!("max-size={FILE_BYTES_MAX}{age}")) {
@@ -118,7 +119,7 @@ async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, Refusal
 async fn begin(app: &Arc<App>, caller: Authenticated, raw_path: &str, ask: Ask) -> Result<Reply, Refusal> {
     app.whoami(&caller).await?;
     match completeness(&ask.head.headers) {
-        // A whole file, as with a PUT.
+        // The body is the whole file, so handle it as a PUT.
         Some(true) => put::put(app, caller, raw_path, ask).await,
         Some(false) => begin_partial(app, caller, raw_path, ask).await,
         None => {
@@ -127,7 +128,7 @@ async fn begin(app: &Arc<App>, caller: Authenticated, raw_path: &str, ask: Ask) 
     }
 }
 
-/// Begins an upload with a body that is not the whole of the file, and mostly none.
+/// Starts an upload. The body, usually empty, is only the first part of the file.
 pub(super) async fn begin_partial(
     app: &Arc<App>,
     caller: Authenticated,
@@ -160,7 +161,8 @@ pub(super) async fn begin_partial(
     }
     limit(&mut reply, Some(upload.expires_ms.saturating_sub(app.deps.clock.wall_ms())));
     if !body.is_end_stream() {
-        // The client knows the upload by this answer alone: it hears what has come, and not what went wrong with the rest.
+        // Only this response gives the client the upload's URL, so report the offset reached instead of an
+        // error.
         let end = match take(app, (at, upload), (&head, body), digest).await {
             Ok(end) => end,
             Err(_) => at.open(app).await?.seen.bytes,
@@ -194,7 +196,7 @@ async fn offset(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Rep
 }
 
 async fn append(app: &Arc<App>, caller: Authenticated, name: &str, ask: Ask) -> Result<Reply, Refusal> {
-    // Of the upload, unless it is said otherwise.
+    // By default, an error concerns the upload and is not the final response for the file.
     append_to(app, Ongoing::named(app, caller, name).await?, ask).await.map_err(|refusal| {
         match refusal.has_header(&COMPLETE) {
             true => refusal,
@@ -213,7 +215,7 @@ async fn append_to(app: &Arc<App>, at: Ongoing, ask: Ask) -> Result<Reply, Refus
     let is_last = completeness(&head.headers).ok_or_else(|| bad("Upload-Complete is missing: ?0 or ?1"))?;
     let upload = match at.find(app).await? {
         FoundUpload::Open(upload) => upload,
-        // The answer to the last request was lost.
+        // A retry of the final request, whose response was lost.
         FoundUpload::Done(CameOfIt::Put(put), note)
             if is_last && put.entry.size == offset && body.is_end_stream() =>
         {
@@ -244,7 +246,7 @@ async fn append_to(app: &Arc<App>, at: Ongoing, ask: Ask) -> Result<Reply, Refus
     }
     match finish(app, at, None).await {
         Ok(completed) => Ok(marked(done(completed, path), true)),
-        // What may go well later is worth another try; what the file can't be is its last answer.
+        // Only an error that requires a different request is final. Others can be retried.
         Err(failure) => {
             let is_about_file = failure.code.remedy() == Remedy::FixRequest;
             Err(Refusal::from(failure).with_header(COMPLETE, mark(is_about_file)))
@@ -252,7 +254,7 @@ async fn append_to(app: &Arc<App>, at: Ongoing, ask: Ask) -> Result<Reply, Refus
     }
 }
 
-/// Notes how many bytes the whole has, where the request says so: by a header, or because it ends with this body.
+/// Records the total size if the request gives it, either in `Upload-Length` or by being the last.
 async fn sized(
     app: &App,
     at: &Ongoing,

@@ -1,4 +1,4 @@
-//! Users and groups of a tenant, for those who manage it.
+//! Routes with which managers administer a tenant's users and groups.
 
 use std::sync::Arc;
 
@@ -27,69 +27,69 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/users", "listUsers", Who::Manager)
             .to(run!(call => users(call.app, &call.caller, call.query())))
             .answers::<UsersPageJson>(200)
-            .about("The users of a tenant, in the order of their names.")
+            .about("Lists a tenant's users, sorted by name.")
             .query([TENANT, AFTER, LIMIT])
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/users", "createUser", Who::Manager)
             .to(run!(call => create_user(call.app, &call.caller, call.ask)))
             .takes::<NewUser>()
             .answers::<UserJson>(201)
-            .about("Makes a user, who may do nothing yet unless he manages the tenant.")
+            .about("Creates a user. A user who is not a manager has no access until it is granted.")
             .once()
             .fails([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
         Operation::put("/api/nfs/users/{name}", "setRole", Who::Manager)
             .to(run!(call => set_role(call.app, &call.caller, call.names.0, call.ask)))
             .takes::<NewRole>()
             .gives_nothing(204)
-            .about("Says whether a user manages the tenant.")
+            .about("Changes a user's role.")
             .query([TENANT])
             .once()
             .fails([ErrorCode::NotFound]),
         Operation::delete("/api/nfs/users/{name}", "deleteUser", Who::Manager)
             .to(run!(call => delete(call.app, &call.caller, (call.names.0, false), &call.ask.head)))
             .gives_nothing(204)
-            .about("Removes a user with all his keys.")
+            .about("Deletes a user and invalidates the user's keys.")
             .query([TENANT])
             .once()
             .fails([ErrorCode::NotFound]),
         Operation::get("/api/nfs/groups", "listGroups", Who::Manager)
             .to(run!(call => groups(call.app, &call.caller, call.query())))
             .answers::<GroupsPageJson>(200)
-            .about("The groups of a tenant, in the order of their names.")
+            .about("Lists a tenant's groups, sorted by name.")
             .query([TENANT, AFTER, LIMIT])
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/groups", "createGroup", Who::Manager)
             .to(run!(call => create_group(call.app, &call.caller, call.ask)))
             .takes::<NewGroup>()
             .answers::<GroupJson>(201)
-            .about("Makes a group.")
+            .about("Creates a group.")
             .once()
             .fails([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
         Operation::delete("/api/nfs/groups/{name}", "deleteGroup", Who::Manager)
             .to(run!(call => delete(call.app, &call.caller, (call.names.0, true), &call.ask.head)))
             .gives_nothing(204)
-            .about("Removes a group.")
+            .about("Deletes a group.")
             .query([TENANT])
             .once()
             .fails([ErrorCode::NotFound]),
         Operation::get("/api/nfs/groups/{name}/members", "listMembers", Who::Manager)
             .to(run!(call => members(call.app, &call.caller, (call.names.0, call.query()))))
             .answers::<GroupMembersPageJson>(200)
-            .about("Who is in a group itself.")
+            .about("Lists a group's direct members.")
             .query([TENANT, AFTER, LIMIT])
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/groups/{name}/members", "addMember", Who::Manager)
             .to(run!(call => add_member(call.app, &call.caller, call.names.0, call.ask)))
             .takes::<NewMember>()
             .gives_nothing(204)
-            .about("Takes a user or another group into a group.")
+            .about("Adds a user or another group to a group.")
             .query([TENANT])
             .once()
             .fails([ErrorCode::NotFound]),
         Operation::delete("/api/nfs/groups/{name}/members", "removeMember", Who::Manager)
             .to(run!(call => remove_member(call.app, &call.caller, call.names.0, &call.ask.head)))
             .gives_nothing(204)
-            .about("Takes a user or a group out of a group.")
+            .about("Removes a user or group from a group.")
             .query([TENANT, Parameter::text("member", "`user:NAME` or `group:NAME`.").required()])
             .once()
             .fails([ErrorCode::NotFound]),
@@ -99,7 +99,7 @@ pub(super) fn calls() -> Vec<Operation> {
 const USER: &str = "user:";
 const GROUP: &str = "group:";
 
-/// What a user is to his tenant.
+/// A user's role in the tenant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Role {
@@ -111,7 +111,7 @@ enum Role {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewUser {
-    /// The tenant's name or id; without it the caller's own.
+    /// The tenant's name or ID. Default: the caller's tenant.
     tenant: Option<String>,
     name: String,
     #[serde(default)]
@@ -137,13 +137,13 @@ struct NewMember {
     member: String,
 }
 
-/// `user:NAME` or `group:NAME`, where `text` is one of these.
+/// Parses `user:NAME` or `group:NAME`.
 pub(super) fn named(text: &str) -> Option<NamedPrincipal> {
     let user = text.strip_prefix(USER).map(|name| NamedPrincipal::User(name.to_owned()));
     user.or_else(|| text.strip_prefix(GROUP).map(|name| NamedPrincipal::Group(name.to_owned())))
 }
 
-/// As [`named`] reads it.
+/// The inverse of [`named`].
 pub(super) fn shown(who: &NamedPrincipal) -> String {
     match who {
         NamedPrincipal::User(name) => format!("{USER}{name}"),
@@ -167,7 +167,7 @@ struct UserJson {
     id: PrincipalId,
     name: String,
     role: Role,
-    /// Is left out where he was made just now.
+    /// Creation time. Omitted from the response that creates the user.
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<Moment>,
 }
@@ -188,7 +188,7 @@ impl From<&Person> for UserJson {
 struct GroupJson {
     id: PrincipalId,
     name: String,
-    /// Is left out where it was made just now.
+    /// Creation time. Omitted from the response that creates the group.
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<Moment>,
 }
@@ -200,7 +200,7 @@ impl From<&Person> for GroupJson {
     }
 }
 
-/// Somebody who is in a group.
+/// A direct member of a group.
 #[derive(Serialize, JsonSchema)]
 struct GroupMemberJson {
     /// `user:NAME` or `group:NAME`.
@@ -226,7 +226,7 @@ struct GroupMembersPageJson {
     next: Option<String>,
 }
 
-/// A page of people, for `tenant=`, `after=` and `limit=`.
+/// Fetches a page of users or groups according to `tenant=`, `after=` and `limit=`.
 async fn page(
     app: &App,
     caller: &Authenticated,
@@ -265,7 +265,7 @@ pub(super) async fn groups(
     Ok(reply::json(StatusCode::OK, &GroupsPageJson { groups, next }))
 }
 
-/// Who is in a group itself.
+/// Lists a group's direct members.
 pub(super) async fn members(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -278,7 +278,8 @@ pub(super) async fn members(
     Ok(reply::json(StatusCode::OK, &GroupMembersPageJson { members, next }))
 }
 
-/// Has a change done, once where the request says so. Gives the id of what was made.
+/// Submits a change, at most once per `Idempotency-Key`. Returns the ID of the user or group it created, if
+/// any.
 pub(super) async fn change(
     app: &App,
     caller: &Authenticated,
@@ -315,13 +316,13 @@ pub(super) async fn create_group(app: &Arc<App>, caller: &Authenticated, ask: As
     Ok(reply::json(StatusCode::CREATED, &GroupJson { id: made.unwrap_or(id), name, created: None }))
 }
 
-/// The tenant that `tenant=` names, to one who manages it.
+/// Resolves `tenant=` and checks that the caller manages that tenant.
 pub(super) async fn tenant_of(app: &App, caller: &Authenticated, query: &Query) -> Result<TenantId, Refusal> {
     let who = app.manager(caller).await?;
     Ok(managed(app, caller, &who, query.text("tenant")).await?)
 }
 
-/// Removes a user with all his keys, or a group.
+/// Deletes a group, or a user with all the user's keys.
 pub(super) async fn delete(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -336,7 +337,6 @@ pub(super) async fn delete(
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// Says what a user is to his tenant.
 pub(super) async fn set_role(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -368,7 +368,7 @@ pub(super) async fn add_member(
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// Takes `member=` out of a group.
+/// Removes `member=` from a group.
 pub(super) async fn remove_member(
     app: &Arc<App>,
     caller: &Authenticated,

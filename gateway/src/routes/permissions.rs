@@ -1,4 +1,4 @@
-//! What others may do in a tree: grants, and the questions about them.
+//! Routes that grant, revoke, list and check permissions.
 
 use std::sync::Arc;
 
@@ -23,36 +23,36 @@ use crate::request::path::TreePath;
 use crate::request::query::Query;
 
 pub(super) fn calls() -> Vec<Operation> {
-    let path = Parameter::text("path", "What it is about: a path, `/` for the whole tree.");
+    let path = Parameter::text("path", "A file or directory, or `/` for the whole tree.");
     let permission = Parameter::text("permission", "`viewer`, `editor` or `owner`.");
     let to = Parameter::text("to", "`everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.");
-    let principal = Parameter::text("principal", "The id of one key, user or group of the tenant in `to`.");
+    let principal = Parameter::text("principal", "The ID of one key, user or group of the tenant in `to`.");
     vec![
         Operation::get("/api/nfs/permissions", "listPermissions", Who::Owner)
             .to(run!(call => list(call.app, call.caller, call.query())))
             .answers::<GrantsPageJson>(200)
             .about(
-                "What is granted on a path and on the directories above it; without `path` all of the \
-                caller's tree.",
+                "Lists the grants on a path and its ancestors. Without `path`, lists all grants in the \
+                 caller's tree.",
             )
             .query([path, AFTER]),
         Operation::post("/api/nfs/permissions", "grantPermission", Who::Owner)
             .to(run!(call => grant(call.app, call.caller, call.ask)))
             .takes::<NewGrant>()
             .answers::<MadeGrantJson>(201)
-            .about("Lets others into a file, or a directory with all that is in it.")
+            .about("Grants access to a file, or to a directory and all its contents.")
             .once()
             .fails([ErrorCode::TooLarge]),
         Operation::delete("/api/nfs/permissions", "revokePermission", Who::Owner)
             .to(run!(call => revoke(call.app, call.caller, &call.ask.head)))
             .gives_nothing(204)
-            .about("Takes back what was granted; without `permission` all that they have on the path.")
+            .about("Revokes a grant. Without `permission`, revokes all the grantee's permissions on the path.")
             .query([path.required(), to.required(), principal, permission])
             .once(),
         Operation::get("/api/nfs/permissions/check", "checkPermission", Who::Viewer)
             .to(run!(call => check(call.app, call.caller, call.query())))
             .answers::<CheckedJson>(200)
-            .about("Whether the caller may do something, or whoever stands in `to`, which owners may ask.")
+            .about("Checks a permission for the caller. Owners may check it for the subject given by `to`.")
             .query([path.required(), permission.required(), to, principal]),
     ]
 }
@@ -65,9 +65,10 @@ const TENANT: &str = "tenant:";
 struct NewGrant {
     path: String,
     permission: String,
-    /// `everybody`; `user:NAME` or `group:NAME` of the tree's own tenant; or the name or id of another, with `tenant:` in front or not.
+    /// The grantee: `everybody`, `user:NAME` or `group:NAME` in the tree's own tenant, or another tenant's
+    /// name or ID with an optional `tenant:` prefix.
     to: String,
-    /// Of one key, user or group of that tenant.
+    /// The ID of one key, user or group of the tenant in `to`.
     principal: Option<String>,
     expires_at: Option<String>,
 }
@@ -76,7 +77,8 @@ fn invalid(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
 }
 
-/// Reads whom something is granted to. A tenant that is called `everybody`, or as if it were a user, needs its `tenant:`.
+/// Parses a grantee. A tenant whose name is `everybody` or looks like a user or group needs the `tenant:`
+/// prefix.
 fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     let principal = principal.filter(|id| !id.is_empty());
     if let (Some(named), None) = (people::named(to), principal) {
@@ -97,7 +99,6 @@ fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     }
 }
 
-/// Grants something.
 pub(super) async fn grant(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     app.whoami(&caller).await?;
     let once = idempotency::key(&ask.head.headers)?;
@@ -127,7 +128,8 @@ pub(super) async fn grant(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Re
     Ok(reply::json(StatusCode::CREATED, &shown))
 }
 
-/// Revokes what the query says; without `permission` all that is granted to them there.
+/// Revokes the grant given by the query. Without `permission`, revokes all the grantee's permissions on the
+/// path.
 pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, Refusal> {
     app.whoami(&caller).await?;
     let once = idempotency::key(&head.headers)?;
@@ -158,7 +160,7 @@ fn path_of(query: &Query) -> Result<TreePath, Failure> {
     TreePath::of_json(query.required("path", "say which `path`; / is the whole tree")?)
 }
 
-/// What is granted on `path` and above it; without one all of the tree, paged by `after`.
+/// Lists the grants on `path` and its ancestors. Without `path`, pages through all grants in the tree.
 pub(super) async fn list(
     app: &Arc<App>,
     caller: Authenticated,
@@ -182,7 +184,7 @@ pub(super) async fn list(
     Ok(reply::json(StatusCode::OK, &GrantsPageJson { permissions, next: next.map(hex::encode) }))
 }
 
-/// Something that is granted.
+/// A grant.
 #[derive(Serialize, JsonSchema)]
 struct GrantJson {
     path: String,
@@ -190,7 +192,7 @@ struct GrantJson {
     permission: String,
     /// `everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.
     to: String,
-    /// One key, user or group of that tenant; null: all who act for it.
+    /// One key, user or group of the tenant in `to`, or null if the grant is not restricted to one.
     principal: Option<PrincipalId>,
     expires_at: Option<Moment>,
     granted_at: Moment,
@@ -198,7 +200,7 @@ struct GrantJson {
 }
 
 impl GrantJson {
-    /// `front`: what names the tree, where the caller wrote it.
+    /// `front` is the tree prefix of the caller's path, if it had one.
     fn of(grant: &Granted, front: &str) -> Self {
         let (to, principal) = match &grant.to {
             Grantee::Everybody => (EVERYBODY.to_owned(), None),
@@ -224,7 +226,7 @@ struct GrantsPageJson {
     next: Option<String>,
 }
 
-/// What was granted just now, as it was asked for.
+/// A new grant, with the fields as they were requested.
 #[derive(Serialize, JsonSchema)]
 struct MadeGrantJson {
     path: String,
@@ -239,7 +241,7 @@ struct CheckedJson {
     allowed: bool,
 }
 
-/// Whether the caller has `permission` on `path`, or whoever stands in `to`.
+/// Checks whether the caller, or the subject given by `to`, has `permission` on `path`.
 pub(super) async fn check(
     app: &Arc<App>,
     caller: Authenticated,

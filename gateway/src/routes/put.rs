@@ -40,23 +40,24 @@ use crate::request::path::TreePath;
 use crate::request::unread::RequestBody;
 use crate::request::{digest, idempotency};
 
-/// Asks for the tag that the bytes have as they were sent: `?1`.
+/// With the value `?1`, requests the ETag that the body would have with fixed-size chunks.
 const WANT_SENT_TAG: &str = "x-haystore-want-sent-etag";
 
 const HEADERS: [Parameter; 8] = [
-    Parameter::text("Content-Type", "Is kept, and given back with the file."),
-    Parameter::text("If-Match", "ETags, or `*`: replaces only a file that has one of them."),
-    Parameter::text("If-None-Match", "`*`: only makes a new file."),
-    Parameter::text("X-Haystore-Sha256", "SHA-256 of the body, in hexadecimal: other bytes are refused."),
-    Parameter::text("Content-Digest", "The same as `sha-256=:BASE64:`."),
-    Parameter::text("Repr-Digest", "The same as `sha-256=:BASE64:`."),
+    Parameter::text("Content-Type", "Stored with the file and returned when it is read."),
+    Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
+    Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
+    Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 of the body. A mismatch is rejected."),
+    Parameter::text("Content-Digest", "SHA-256 of the body in the form `sha-256=:BASE64:`."),
+    Parameter::text("Repr-Digest", "SHA-256 of the file in the form `sha-256=:BASE64:`."),
     Parameter::text(
         "X-Haystore-Want-Sent-ETag",
-        "`?1`: where the file is cut by its content, `X-Haystore-Sent-ETag` is to say which ETag it would have in chunks of 8 MiB.",
+        "With `?1` and content-defined chunking, the response has `X-Haystore-Sent-ETag`: the ETag the \
+         file would have with 8 MiB chunks.",
     ),
     Parameter::text(
         "X-Haystore-Meta-NAME",
-        "User metadata under a NAME of your own; as many as you like, up to a limit.",
+        "User metadata, with a NAME that the client chooses. At most 64 pairs and 8 KiB.",
     ),
 ];
 
@@ -68,8 +69,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .answers::<EntryJson>(200)
             .answers::<EntryJson>(201)
             .about(
-                "Stores the body as a file, or replaces it. A path with a slash at its end makes a \
-                directory, and takes no body.",
+                "Creates or replaces a file. A path with a trailing slash creates a directory and takes \
+                 no body.",
             )
             .headers(HEADERS)
             .headers(compose::COPY_HEADERS)
@@ -95,7 +96,7 @@ pub(super) fn calls() -> Vec<Operation> {
     ]
 }
 
-/// How long a client may take over a small body before its token is looked at.
+/// How long to wait for a small body before verifying the token.
 const UNKNOWN_PATIENCE: Duration = Duration::from_millis(100);
 
 pub(super) async fn put(
@@ -110,7 +111,7 @@ pub(super) async fn put(
     match partial::completeness(&ask.head.headers) {
         None => store(app, caller, raw_path, ask).await,
         Some(true) => Ok(partial::marked(store(app, caller, raw_path, ask).await?, true)),
-        // A part must never be taken for the whole.
+        // A partial body must never be stored as the whole file.
         Some(false) => Box::pin(partial::begin_partial(app, caller, raw_path, ask)).await,
     }
 }
@@ -150,8 +151,8 @@ async fn store(app: &Arc<App>, caller: Authenticated, raw_path: &str, ask: Ask) 
     Ok(reply)
 }
 
-/// Reads a body that may be small. What is here already, as it usually is, costs no question; before the client is
-/// waited for, or told to go on, its token must be a good one.
+/// Reads a body that may be small. A body that has already arrived, as is usual, needs no extra filer call.
+/// The token is verified before a longer wait or a `100 Continue`.
 async fn first_bytes(
     app: &App,
     caller: &Authenticated,
@@ -166,7 +167,7 @@ async fn first_bytes(
     if let Ok(start) = tokio::time::timeout(UNKNOWN_PATIENCE, &mut start).await {
         return Ok(start?);
     }
-    // Both at once: a buffer that nobody listens for could not be set aside while others need its memory.
+    // Poll both, because a buffer that is not polled cannot be spilled when other uploads need its memory.
     let mut known = pin!(app.whoami(caller));
     tokio::select! {
         biased;
@@ -181,7 +182,7 @@ async fn first_bytes(
     }
 }
 
-/// What can be said before anything else is looked at.
+/// Validates the path and headers before the body is read.
 async fn check(
     app: &App,
     caller: Authenticated,
@@ -192,7 +193,7 @@ async fn check(
     let (path, caller) = tree_path(app, caller, raw_path).await?;
     let conditions = Conditions::parse_for_write(&head.headers)?;
     if head.headers.contains_key(CONTENT_RANGE) {
-        // RFC 9110, section 14.4: a part must never be taken for the whole.
+        // RFC 9110, section 14.4: a partial body must never be stored as the whole file.
         return Err(Refusal::new(
             ErrorCode::InvalidArgument,
             "Content-Range is not supported: send the whole file",
@@ -200,7 +201,7 @@ async fn check(
     }
     let is_framed = [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|h| head.headers.contains_key(h));
     if head.version < Version::HTTP_2 && !is_framed && !path.is_directory() {
-        // The rest of the connection may be meant as the body: an empty file must not take its place.
+        // The client may intend the rest of the connection as the body, so do not store an empty file.
         let hint = "say how long the body is: Content-Length, 0 too, or Transfer-Encoding: chunked";
         let refusal = Refusal::new(ErrorCode::InvalidArgument, hint);
         return Err(refusal.with_status(StatusCode::LENGTH_REQUIRED).closing());
@@ -267,7 +268,7 @@ async fn put_large(
     let (session, is_by_content, was_asked) = match opened.await {
         Ok((session, Begun::Proceed { seal, chunking, was_asked, .. })) => {
             if let Some(seal) = &seal {
-                // Before a byte comes that nothing could be done with.
+                // Fail before reading the body if the encryption key is unavailable.
                 app.secrets.open(&seal.key).await?;
             }
             let is_by_content =
@@ -293,17 +294,18 @@ async fn put_large(
     if is_by_content && wants_tag {
         upload.gathering.digest.get_or_insert(Digest::Wanted);
     }
-    // What was referenced so far must be given up also when the client goes away.
+    // Run in a separate task, so that chunk references are released even if the client disconnects.
     let work = async move {
         let put = upload.run(&mut chunker).await;
-        // What is left of the body goes back before there is an answer.
+        // Hand back the unread part of the body before responding.
         drop(chunker);
         put
     };
     apart(app, work).await?.map_err(|failure| body_refused(app, failure))
 }
 
-/// The answer where a body was not taken: of one that broke off something may still be on its way.
+/// Builds the error response for a body that was not stored. Closes the connection during shutdown or if the
+/// body was interrupted, since more of it may still arrive.
 pub(super) fn body_refused(app: &App, failure: Failure) -> Refusal {
     let broke_off = matches!(failure.code, ErrorCode::TooSlow | ErrorCode::IncompleteBody);
     match broke_off || app.is_stopping() {
@@ -355,7 +357,7 @@ async fn make_directory(
     Ok(done(made, &path))
 }
 
-/// The answer: the entry under the path that was asked for, wherever a link leads.
+/// Builds the success response. The entry has the requested path, even if a link was followed.
 pub(super) fn done(mut put: Put, path: &TreePath) -> Reply {
     if put.entry.path != path.as_str() {
         path.as_str().clone_into(&mut put.entry.path);

@@ -30,17 +30,17 @@ use crate::request::conditions::{Conditions, Verdict, if_range_holds};
 use crate::request::path::TreePath;
 use crate::request::range::{RangeAsk, Selection, Span, content_range};
 
-/// What a reader may say of the state that he knows, and of the part that he wants.
+/// Range and precondition headers of a read.
 const CONDITIONS: [Parameter; 6] = [
-    Parameter::text("Range", "`bytes=A-B`, `bytes=A-`, `bytes=-N`, or several with commas."),
+    Parameter::text("Range", "`bytes=A-B`, `bytes=A-`, `bytes=-N`, or several comma-separated ranges."),
     Parameter::text(
         "If-Range",
-        "The ETag or the date for which the range is meant; another state is answered whole.",
+        "An ETag or date. If it does not match, `Range` is ignored and the whole file is returned.",
     ),
-    Parameter::text("If-Match", "ETags, or `*`: 412 unless the file has one of them."),
-    Parameter::text("If-None-Match", "ETags, or `*`: 304 where the file has one of them."),
-    Parameter::text("If-Modified-Since", "A date: 304 where the file is no newer."),
-    Parameter::text("If-Unmodified-Since", "A date: 412 where the file is newer."),
+    Parameter::text("If-Match", "A list of ETags, or `*`. Returns 412 unless the file matches."),
+    Parameter::text("If-None-Match", "A list of ETags, or `*`. Returns 304 if the file matches."),
+    Parameter::text("If-Modified-Since", "Returns 304 if the file has not been modified since this date."),
+    Parameter::text("If-Unmodified-Since", "Returns 412 if the file has been modified since this date."),
 ];
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -62,7 +62,7 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => read(call.app, call.caller, call.names.0, &call.ask))),
         )
         .gives_bytes("application/octet-stream", [200, 206])
-        .about("Reads a file, or a part of it.")
+        .about("Reads a file, or byte ranges of it.")
         .label(RouteLabel::Get),
         reads(
             Operation::head("/api/nfs/files/{*path}", "statFile", Who::Viewer)
@@ -70,8 +70,8 @@ pub(super) fn calls() -> Vec<Operation> {
         )
         .gives_nothing(200)
         .about(
-            "Says what is at a path: the headers that reading it has. `X-Haystore-Type` is `file` \
-                or `directory`.",
+            "Returns the headers of a read without the body. `X-Haystore-Type` is `file` or \
+             `directory`.",
         )
         .label(RouteLabel::Head),
         reads(
@@ -79,12 +79,12 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => read(call.app, call.caller, call.names.0, &call.ask))),
         )
         .gives_bytes("application/octet-stream", [200, 206])
-        .about("Reads a file, as `readFile` does.")
+        .about("Reads a file. Equivalent to `readFile`.")
         .label(RouteLabel::Get),
     ]
 }
 
-/// Answers of up to this size are too short to be worth counting.
+/// Responses up to this size are not charged to the download memory budget.
 const UNCOUNTED_BYTES_MAX: usize = 16 * KIB;
 
 pub(super) async fn read(
@@ -96,7 +96,7 @@ pub(super) async fn read(
     let at = path_to_resolve(app, caller, raw_path).await?;
     let headers = &ask.head.headers;
     let conditions = Conditions::parse(headers)?;
-    // Range has a meaning for GET alone (RFC 9110, section 14.2).
+    // `Range` applies only to GET (RFC 9110, section 14.2).
     let range = if ask.is_head() { RangeAsk::default() } else { RangeAsk::of(headers) };
     let found = find(app, at, |path| wanted(path, range.first(), ask.is_head())).await?;
     let Some(Standing { entry, chunks, path, caller }) = found else {
@@ -142,13 +142,13 @@ pub(super) async fn read(
     }
     *reply.body_mut() = match ask.is_head() || part.is_empty() {
         true => ReplyBody::announced(part.end - part.start),
-        // Those that were resolved begin at the range that was asked for first, which may not be the front of what is sent.
+        // The resolved chunks start at the first requested range, which may not be where the response starts.
         false => content(app, &caller, path, entry, from_there(chunks, part.start), part).await?,
     };
     Ok(reply)
 }
 
-/// Several parts of a file in one body, each read when those before it have gone.
+/// Builds a multipart response. Each range is read after the previous one has been sent.
 async fn several(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -181,26 +181,26 @@ async fn several(
     Ok(reply)
 }
 
-/// Of the chunks that are known, those from the one on in which `start` lies; none where that is not among them.
+/// Returns the known chunks starting with the one that contains `start`, or none if that chunk is not known.
 fn from_there(mut chunks: Vec<LocatedChunk>, start: u64) -> Vec<LocatedChunk> {
     chunks.retain(|chunk| end_of(chunk) > start);
     let is_there = chunks.first().is_some_and(|chunk| chunk.offset <= start);
     if is_there { chunks } else { Vec::new() }
 }
 
-/// What stands at a path, with the chunks of it that were wanted.
+/// A resolved entry with the requested chunks.
 pub(super) struct Standing {
     pub(super) entry: EntryInfo,
     pub(super) chunks: Vec<LocatedChunk>,
-    /// By which path it is asked for from here on, and as whom: what a link leads to stands elsewhere.
+    /// The path and caller for further filer calls. They differ from the request's if a link was followed.
     pub(super) path: String,
     pub(super) caller: Authenticated,
 }
 
-/// Finds out what stands at a path. `None`: a directory, of which no more is told.
+/// Resolves a path. Returns `None` for a directory for which no entry is returned.
 ///
 /// # Errors
-/// What the filer says; `not_directory` for a file whose path ends in a slash.
+/// Returns the filer's error, or `not_directory` for a file path with a trailing slash.
 pub(super) async fn find(
     app: &App,
     (path, caller, tenant): (TreePath, Authenticated, String),
@@ -212,7 +212,7 @@ pub(super) async fn find(
     }
     let resolved = app.deps.filer.resolve_of(token(&caller), &tenant, wanted(path.as_str())).await;
     let (Resolved { entry, chunks }, tree) = match resolved {
-        // Named without its slash.
+        // A directory named without its trailing slash.
         Err(failure) if failure.code == ErrorCode::IsDirectory => return Ok(None),
         resolved => resolved?,
     };
@@ -220,7 +220,7 @@ pub(super) async fn find(
         let text = "the path ends in a slash, but a file is there";
         return Err(Failure::new(ErrorCode::NotDirectory, text));
     }
-    // By its id from here on, and every call after this one asks again whether it is open.
+    // Later calls name the tree by ID, and each checks access again.
     let caller = tree.map_or(caller, |tree| caller.in_tree(tree));
     let (path, caller) = match &entry.link {
         Some(link) => (link.path.clone(), caller.in_tree(link.tenant)),
@@ -229,7 +229,7 @@ pub(super) async fn find(
     Ok(Some(Standing { entry, chunks, path, caller }))
 }
 
-/// The entry and the chunks at the start of the range, in one snapshot.
+/// Builds a request for the entry and the chunks at the start of the range, read in one snapshot.
 pub(super) fn wanted(path: &str, range: Option<Span>, is_head: bool) -> Resolve {
     let (offset, suffix) = match range {
         None => (0, None),
@@ -240,7 +240,8 @@ pub(super) fn wanted(path: &str, range: Option<Span>, is_head: bool) -> Resolve 
     Resolve { path: path.to_owned(), offset, chunks, suffix }
 }
 
-/// A GET is refused whatever its conditions: they count only where the answer would be a good one (RFC 9110, 13.2.1).
+/// Responds to a read of a directory. GET fails regardless of preconditions, which apply only to otherwise
+/// successful requests (RFC 9110, 13.2.1).
 fn directory(is_head: bool, conditions: &Conditions) -> Result<Reply, Refusal> {
     if !is_head {
         let hint = "a directory is there: GET /api/nfs/list/{path} lists it";
@@ -263,12 +264,13 @@ fn describe(entry: &EntryInfo, length: u64, reply: &mut Reply) {
     let headers = reply.headers_mut();
     file_headers(entry, headers);
     content_headers(entry, headers);
-    // A stored page must not run as one of ours.
+    // A stored file must not run as a page of the gateway's origin.
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
 }
 
-/// The bytes of a part, not empty, of a file that was resolved, with those of its chunks that are known from there on.
+/// Opens a non-empty byte range of a resolved file. `known` holds the chunks already resolved from `start`
+/// on.
 pub(super) async fn content(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -285,7 +287,7 @@ pub(super) async fn content(
     };
     app.meters.sent_bytes.increment(length);
     let mut plan = Plan::new(start, end, known);
-    // Small chunks may be so many that the filer has not named all of them. Only a download asks for the others.
+    // With very small chunks, the filer may not have listed all of them. Only a `Download` fetches the rest.
     if length <= DOWNLOAD_PIECE_BYTES as u64 && plan.unknown().is_none() {
         return short(app, caller, &source, &mut plan, length).await.map(ReplyBody::whole);
     }
@@ -293,7 +295,7 @@ pub(super) async fn content(
     Ok(ReplyBody::parts(length, download.start().await?))
 }
 
-/// Chunks from `start` on of the file as it was resolved before.
+/// Fetches the chunks from `start` on, and checks that the file has not been replaced.
 async fn first_chunks(
     app: &App,
     caller: &Authenticated,
@@ -308,12 +310,13 @@ async fn first_chunks(
     Ok(resolved.chunks)
 }
 
-/// What was read first is not there any more.
+/// The error for a file that was replaced during a read.
 pub(super) fn replaced() -> Failure {
     Failure::new(ErrorCode::Unavailable, "the file was replaced while it was read: read it again")
 }
 
-/// A short answer as a whole, of chunks that are all known: one read, or two where it lies across two chunks.
+/// Reads a short range into memory. All its chunks must be known. This usually takes one read, or two across
+/// a chunk boundary.
 async fn short(
     app: &App,
     caller: &Authenticated,

@@ -1,4 +1,4 @@
-//! Volumes and records compared, a page at a time, for administrators.
+//! Paginated consistency checks between volumes and the filer's metadata, for administrators.
 
 use std::sync::Arc;
 
@@ -17,54 +17,54 @@ use crate::reply::{self, Refusal, Reply};
 use crate::request::query::Query;
 
 pub(super) fn calls() -> Vec<Operation> {
-    let from = Parameter::text("from", "`next` of the answer before.");
+    let from = Parameter::text("from", "The previous page's `next`.");
     vec![
         Operation::get("/api/nfs/volumes/{volume}/records", "compareVolume", Who::Administrator)
             .to(run!(call => volume(call.app, &call.caller, (call.names.0, call.query()), false)))
             .answers::<ComparedVolumeJson>(200)
-            .about("Compares a page of a sealed volume's needles with the filer's records.")
+            .about("Checks a page of a sealed volume's needles against the filer's metadata.")
             .query([from])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::post("/api/nfs/volumes/{volume}/records", "removeStrays", Who::Administrator)
             .to(run!(call => volume(call.app, &call.caller, (call.names.0, call.query()), true)))
             .answers::<ComparedVolumeJson>(200)
-            .about("The same, and deletes the needles that no record names.")
+            .about("Checks a page of a sealed volume's needles, and deletes orphans older than two days.")
             .query([from])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/contents", "tryContents", Who::Administrator)
             .to(run!(call => contents(call.app, &call.caller, call.query())))
             .answers::<TriedContentsJson>(200)
-            .about("Tries whether the next contents that files need can be read.")
-            .query([Parameter::text("after", "`next` of the answer before: a hash.")]),
+            .about("Checks that a page of referenced contents is readable.")
+            .query([Parameter::text("after", "The previous page's `next`: a content hash.")]),
     ]
 }
 
-/// A page of a volume's needles, compared with the filer's records.
+/// The result of checking a page of a volume's needles against the filer's metadata.
 #[derive(Serialize, JsonSchema)]
 struct ComparedVolumeJson {
     volume: VolumeId,
     needles: u64,
-    /// Older than two days, and named by no record.
+    /// Number of orphans: unreferenced needles older than two days.
     strays: u64,
     stray_bytes: u64,
-    /// Named by no record yet; they may still be.
+    /// Number of newer unreferenced needles, which may still gain a reference.
     young: u64,
     removed: u64,
     problem: Option<String>,
     next: Option<String>,
 }
 
-/// A copy that can't be read.
+/// An unreadable copy of a content.
 #[derive(Serialize, JsonSchema)]
 struct UnreadJson {
     hash: String,
     volume: VolumeId,
-    /// Whether no other is left.
+    /// Whether no other copy remains.
     lost: bool,
     problem: String,
 }
 
-/// Contents that were tried.
+/// The result of checking a page of contents.
 #[derive(Serialize, JsonSchema)]
 struct TriedContentsJson {
     copies: u64,
@@ -72,7 +72,8 @@ struct TriedContentsJson {
     next: Option<String>,
 }
 
-/// Compares the needles of a sealed volume from `from=` on with the records; with `remove` those are deleted that nothing names.
+/// Checks a sealed volume's needles against the metadata, starting at `from=`. With `remove`, deletes the
+/// orphans.
 pub(super) async fn volume(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -100,7 +101,7 @@ pub(super) async fn volume(
     Ok(reply::json(StatusCode::OK, &compared))
 }
 
-/// Tries whether the contents after `after=` can be read.
+/// Checks that the contents following `after=` are readable.
 pub(super) async fn contents(
     app: &Arc<App>,
     caller: &Authenticated,

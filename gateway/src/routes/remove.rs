@@ -1,4 +1,4 @@
-//! DELETE.
+//! DELETE of files and directories.
 
 use std::sync::Arc;
 
@@ -26,11 +26,11 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => remove(call.app, call.caller, call.names.0, &call.ask.head)))
             .answers::<RemovedJson>(200)
             .gives_nothing(204)
-            .about("Removes a file or an empty directory, or a directory with all that is below it.")
-            .query([Parameter::flag("recursive", "With all that is below it.")])
+            .about("Deletes a file or an empty directory, or with `recursive` a directory tree.")
+            .query([Parameter::flag("recursive", "Also deletes everything below the directory.")])
             .headers([Parameter::text(
                 "If-Match",
-                "ETags, or `*`: removes only a file that has one of them.",
+                "A list of ETags, or `*`. The file must match.",
             )])
             .once()
             .fails([
@@ -91,9 +91,10 @@ pub(super) async fn remove(
     })
 }
 
-/// One command removes a bounded number of entries, so a large tree takes several. Each goes under a key of its own,
-/// made of the client's: a retry hears the answers of those that were done and goes on with the first that was not. Where the directory gets another name
-/// meanwhile, what is left of it stays, and so does what has its name then.
+/// Deletes in batches, because one command removes a bounded number of entries. Each batch has an idempotency
+/// key derived from the client's, so a retry gets the stored replies and resumes at the first unfinished
+/// batch. If the directory is renamed meanwhile, its remaining entries survive, as does a new entry with its
+/// old name.
 async fn all(app: &App, caller: &Authenticated, mut delete: Delete) -> Result<u64, Failure> {
     let (mut removed, mut step) = (0, 0u64);
     loop {

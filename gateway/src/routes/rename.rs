@@ -1,4 +1,4 @@
-//! Other names for files and directories.
+//! The route that renames files and directories.
 
 use std::sync::Arc;
 
@@ -25,10 +25,10 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => rename(call.app, call.caller, call.ask)))
             .takes::<Renaming>()
             .answers::<RenamedJson>(200)
-            .about("Gives a file, or a directory with all that is below it, another name.")
+            .about("Renames a file or directory atomically.")
             .headers([Parameter::text(
                 "If-Match",
-                "ETags, or `*`: renames only a file that has one of them.",
+                "A list of ETags, or `*`. The file at `from` must match.",
             )])
             .once()
             .fails([
@@ -53,16 +53,16 @@ struct Renaming {
     replace: bool,
 }
 
-/// What was renamed.
+/// The result of a rename.
 #[derive(Serialize, JsonSchema)]
 struct RenamedJson {
     from: String,
     to: String,
-    /// Whether something gave way to it.
+    /// Whether an existing entry at `to` was replaced.
     replaced: bool,
 }
 
-/// Renames what is at `from`; `If-Match` is of that.
+/// Renames the entry at `from`, to which `If-Match` applies.
 pub(super) async fn rename(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     let headers = &ask.head.headers;
     app.whoami(&caller).await?;

@@ -1,4 +1,4 @@
-//! What tenants share with each other by references.
+//! Routes for shares, with which one tenant imports another's files by a secret reference.
 
 use std::sync::Arc;
 
@@ -30,22 +30,22 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/shares", "listShares", Who::TenantWriter)
             .to(run!(call => list(call.app, call.caller, call.query())))
             .answers::<SharesPageJson>(200)
-            .about("What the tenant shares, without the references.")
+            .about("Lists a tenant's shares, without their references.")
             .query([table::TENANT, AFTER, LIMIT])
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/shares", "createShare", Who::TenantWriter)
             .to(run!(call => create(call.app, call.caller, call.ask)))
             .takes::<Wanted>()
             .answers::<MadeShareJson>(201)
-            .about("Shares a file or a directory by a reference, which is in this answer alone.")
+            .about("Shares a file or directory by a secret reference, which is shown only in this response.")
             .once()
             .fails([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
         Operation::delete("/api/nfs/shares/{id}", "revokeShare", Who::TenantWriter)
             .to(run!(call => revoke(call.app, call.caller, call.names.0, &call.ask.head)))
             .gives_nothing(204)
             .about(
-                "Ends a share. What was imported can't be read from then on, unless it was made to \
-                stay.",
+                "Revokes a share. Imported files become unreadable unless the share has `on_revoke` set \
+                 to `keep`.",
             )
             .query([table::TENANT])
             .once()
@@ -55,8 +55,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .takes::<WantedImport>()
             .answers::<ImportedJson>(201)
             .about(
-                "Makes a file, or a directory with all that is below it, on the contents of what \
-                another tenant shares.",
+                "Imports a file or directory tree that another tenant has shared, without copying its \
+                 data.",
             )
             .once()
             .fails([
@@ -68,19 +68,21 @@ pub(super) fn calls() -> Vec<Operation> {
     ]
 }
 
-/// In front of a tenant's name.
+/// Optional prefix of a tenant's name.
 const TENANT: &str = "tenant:";
-/// What an import may: it is a file of the importer's own, and what he does to that is no matter of the owner's.
+/// The only permission a share can have. An imported file belongs to the importer, whose changes do not
+/// affect the source.
 const VIEWER: &str = "viewer";
 
-/// What becomes of what was imported when a share is revoked.
+/// What happens to imported files when the share is revoked: `withdraw` makes them unreadable, `keep` leaves
+/// them readable.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum OnRevoke {
-    /// It can't be read any more.
+    /// Imported files become unreadable.
     #[default]
     Withdraw,
-    /// It stays.
+    /// Imported files remain readable.
     Keep,
 }
 
@@ -112,11 +114,11 @@ fn bad(text: impl Into<String>) -> Failure {
 }
 
 impl Wanted {
-    /// The names of the tenants that may import.
+    /// Returns the names of the tenants that may import. An empty result means any tenant.
     fn allowed(&self) -> Result<Vec<String>, Failure> {
         match &self.allowed_tenants {
             None => Ok(Vec::new()),
-            // Whoever makes the list by a program, and comes to none, does not mean all.
+            // A generated list that happens to be empty must not admit all tenants.
             Some(names) if names.is_empty() => {
                 Err(bad("`allowed_tenants` names nobody: leave it out to let in whoever has the reference"))
             }
@@ -140,7 +142,7 @@ impl Wanted {
     }
 }
 
-/// Makes a share. The answer is the only place where its reference ever stands.
+/// Creates a share. Its reference appears only in this response.
 pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     let home = app.whoami(&caller).await?.principal.tenant;
     let once = idempotency::key(&ask.head.headers)?;
@@ -190,7 +192,7 @@ pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
     let once = once.map(|key| Idempotency { key, fingerprint });
     let made = app.deps.filer.create_share(token(&caller), new, once).await?;
     if made != Some(share.id) {
-        // The same request made it before, and only its answer had the reference.
+        // An idempotent retry: only the first response contained the reference.
         let id = made.map(|id| id.to_string()).unwrap_or_default();
         let text = format!(
             "share {id} was made by an earlier try, whose answer alone had its reference: revoke it first"
@@ -201,7 +203,7 @@ pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
     Ok(reply::json(StatusCode::CREATED, &MadeShareJson { share_ref: reference, share }))
 }
 
-/// What others may import by a reference.
+/// A share, which other tenants import by its secret reference.
 #[derive(Serialize, JsonSchema)]
 struct ShareJson {
     id: ShareId,
@@ -209,21 +211,21 @@ struct ShareJson {
     created: Moment,
     expires_at: Option<Moment>,
     expired: bool,
-    /// As in `tenant:NAME`; null: any that has the reference.
+    /// The tenants that may import, as `tenant:NAME`. Null means any tenant that has the reference.
     allowed_tenants: Option<Vec<String>>,
     permissions: [&'static str; 1],
     max_imports: Option<u64>,
-    /// How often it was imported.
+    /// Number of imports so far.
     imports: u64,
-    /// Whether it takes one.
+    /// Whether importing requires a password.
     password: bool,
-    /// Whether too many wrong passwords came.
+    /// Whether the share is locked after too many wrong passwords.
     locked: bool,
     on_revoke: OnRevoke,
 }
 
 impl ShareJson {
-    /// `front`: what names the tree, where the caller wrote it.
+    /// `front` is the tree prefix of the caller's path, if it had one.
     fn of(share: &Share, front: &str, now_ms: u64) -> Self {
         let allowed = share.allowed_tenants.iter().map(|name| format!("{TENANT}{name}"));
         Self {
@@ -249,7 +251,7 @@ struct SharesPageJson {
     next: Option<ShareId>,
 }
 
-/// A new share. Its reference stands in this answer alone.
+/// A new share. Its reference is shown only in this response.
 #[derive(Serialize, JsonSchema)]
 struct MadeShareJson {
     share_ref: String,
@@ -257,7 +259,7 @@ struct MadeShareJson {
     share: ShareJson,
 }
 
-/// What came by an import.
+/// The result of an import.
 #[derive(Serialize, JsonSchema)]
 struct ImportedJson {
     path: String,
@@ -266,11 +268,12 @@ struct ImportedJson {
     files: u64,
     directories: u64,
     bytes: u64,
-    /// Files that are not the owner's to give, and those in whose place something was stored since the import began.
+    /// Number of skipped files: those the owner may not share, and those whose destination was written during
+    /// the import.
     left_out: u64,
 }
 
-/// The caller in the tree of the tenant that a query names, if it names one; and what stands in front of its paths then.
+/// Switches the caller to the tree named by `tenant=`, if any. Also returns that tree's path prefix.
 async fn in_tree(
     app: &App,
     caller: Authenticated,
@@ -286,7 +289,7 @@ async fn in_tree(
     }
 }
 
-/// The shares of the caller's tenant, paged by `after` and `limit`.
+/// Lists a tenant's shares, paginated by `after` and `limit`.
 pub(super) async fn list(
     app: &Arc<App>,
     caller: Authenticated,
@@ -304,14 +307,14 @@ pub(super) async fn list(
     Ok(reply::json(StatusCode::OK, &SharesPageJson { shares, next }))
 }
 
-/// Ends a share, and with it what was imported unless it was made to stay.
+/// Revokes a share and withdraws its imported files, unless the share lets importers keep them.
 pub(super) async fn revoke(
     app: &Arc<App>,
     caller: Authenticated,
     raw: &str,
     head: &Parts,
 ) -> Result<Reply, Refusal> {
-    // Everybody waits for the command, on some engines for it alone: it is not for those whom nobody knows.
+    // Authenticate first: this command delays all others, and on some engines it runs exclusively.
     app.whoami(&caller).await?;
     let id = path::decode(raw)?;
     let (_, caller) = in_tree(app, caller, &Query::parse(head.uri.query())?).await?;
@@ -324,7 +327,8 @@ pub(super) async fn revoke(
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// Imports what another tenant shares. Where that is much it takes several commands: a request that is repeated under its key goes on with them.
+/// Imports a share. A large import takes several commands, and a retry with the same `Idempotency-Key`
+/// resumes it.
 pub(super) async fn import(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
     let home = app.whoami(&caller).await?.principal.tenant;
     let once = idempotency::key(&ask.head.headers)?;
@@ -366,7 +370,7 @@ mod tests {
 
     use super::*;
 
-    /// As the requirements write them.
+    /// Uses the example requests from the requirements.
     #[test]
     fn the_calls_of_the_requirements_are_understood() {
         let share = r#"{"path":"/tenant:B/files/data.csv","expires_at":"2025-12-31","allowed_tenants":["tenant:A","tenant:C"]}"#;

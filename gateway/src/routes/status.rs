@@ -1,4 +1,4 @@
-//! The cluster at a glance. A part that does not answer is named, and the rest is told all the same.
+//! The cluster status route. If a role is unreachable, the response names it and still reports the others.
 
 use std::sync::Arc;
 
@@ -22,14 +22,14 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => cluster_status(call.app, &call.caller)))
             .answers::<StatusJson>(200)
             .about(
-                "The cluster at a glance. What does not answer is named in `not_ready`, and what it \
-                would say is null.",
+                "Returns an overview of the cluster. An unreachable role appears in `not_ready`, and its \
+                 fields are null.",
             )
             .also("/api/nfs/cluster"),
     ]
 }
 
-/// Whoever runs it so must not forget it.
+/// Warning that reminds operators of the timing side channel in cross-tenant deduplication.
 const ACROSS_TENANTS: &str = "tenants can tell by the time that a PUT takes whether another one has the same file: the filer runs with \
                               --dedup-across-tenants";
 
@@ -74,7 +74,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     Ok(reply::json(StatusCode::OK, &status))
 }
 
-/// One that has failed here, and had not or not yet when it was asked whether it is ready.
+/// Adds a role whose status call failed, unless the readiness check already reported it.
 fn note(not_ready: &mut Vec<(String, String)>, role: &str, failure: Option<&Failure>) {
     if let Some(failure) = failure
         && not_ready.iter().all(|(named, _)| named != role)

@@ -1,4 +1,4 @@
-//! What the table of routes says of each call, and what leads to it.
+//! Types of the route table: the description of each operation, and the router that finds it.
 
 use std::sync::Arc;
 
@@ -15,32 +15,32 @@ use crate::auth::Authenticated;
 use crate::meters::RouteLabel;
 use crate::reply::{Refusal, Reply};
 
-/// Who may call something, wherever it is not about one thing alone that is granted. docs/users.md says who they are, and the test
-/// `matrix_every_call_answers_everybody_as_its_row_says` what each of them is answered.
+/// Who may call an operation, leaving aside grants on individual entries. docs/users.md defines the roles,
+/// and the test `matrix_every_call_answers_everybody_as_its_row_says` checks each one's responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Who {
-    /// Everybody, without a token.
+    /// Any client, without a token.
     Open,
-    /// Whoever has a good token.
+    /// Any caller with a valid token.
     Anybody,
-    /// Who may see what is at the path.
+    /// Callers who may read the path.
     Viewer,
-    /// Who may change it.
+    /// Callers who may modify the path.
     Editor,
-    /// Who may let others in there.
+    /// Callers who may grant access to the path.
     Owner,
-    /// Who acts for the tenant: with a key of its own, as its manager, or as an administrator.
+    /// The tenant's own keys, its managers and administrators.
     Tenant,
-    /// The same, with a key that may write.
+    /// Like `Tenant`, but the key must have write access.
     TenantWriter,
-    /// Who manages the tenant, and administrators.
+    /// The tenant's managers and administrators.
     Manager,
-    /// The cluster's administrators.
+    /// Cluster administrators.
     Administrator,
 }
 
 impl Who {
-    /// As the document names it.
+    /// The value of `x-haystore-access` in the OpenAPI document.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Open => "open",
@@ -56,16 +56,16 @@ impl Who {
     }
 }
 
-/// What a parameter takes.
+/// The type of a parameter's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Takes {
     Text,
     Flag,
-    /// A number between these.
+    /// An integer in this inclusive range.
     Number(usize, usize),
 }
 
-/// Something that stands in the query, or in a header.
+/// A query or header parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
@@ -91,42 +91,42 @@ impl Parameter {
         Self { name, takes: Takes::Number(least, most), about, is_required: false }
     }
 
-    /// The same, which can't be left out.
+    /// Marks the parameter as required.
     pub(crate) const fn required(self) -> Self {
         Self { is_required: true, ..self }
     }
 }
 
 pub(crate) const AFTER: Parameter =
-    Parameter::text("after", "`next` of the page before; without it the first page.");
+    Parameter::text("after", "The previous page's `next`. Omit it for the first page.");
 pub(crate) const LIMIT: Parameter =
-    Parameter::number("limit", (1, LIST_PAGE_MAX), "How many a page has at most; 1,000 unless it is said.");
+    Parameter::number("limit", (1, LIST_PAGE_MAX), "Maximum number of items per page. Default: 1,000.");
 pub(crate) const TENANT: Parameter = Parameter::text(
     "tenant",
-    "The name or id of another tenant, for administrators; without it the caller's own.",
+    "A tenant's name or ID. Only administrators may select another tenant. Default: the caller's tenant.",
 );
 pub(crate) const DRY_RUN: Parameter =
-    Parameter::flag("dry_run", "Says what would be done, and does nothing.");
+    Parameter::flag("dry_run", "Reports the planned action without performing it.");
 pub(crate) const ONCE: Parameter = Parameter::text(
     "Idempotency-Key",
-    "A request that is repeated under the same key acts once, and has the first answer.",
+    "A request repeated with the same key takes effect once and returns the first response.",
 );
 
-/// What a body holds.
+/// The type of a request or response body.
 #[derive(Clone, Copy)]
 pub(crate) enum Content {
     Nothing,
-    /// JSON of the type that this draws.
+    /// JSON, with the function that generates its schema.
     Json(fn(&mut SchemaGenerator) -> Schema),
-    /// Bytes, by their media type.
+    /// Raw bytes of this media type.
     Bytes(&'static str),
 }
 
-/// A request on its way to what answers it.
+/// The arguments of a handler.
 pub(crate) struct Call<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) caller: Authenticated,
-    /// What stands in the path where its row has names, still encoded.
+    /// Values of the path parameters, still percent-encoded.
     pub(crate) names: (&'a str, &'a str),
     pub(crate) ask: Ask,
 }
@@ -137,21 +137,22 @@ impl Call<'_> {
     }
 }
 
-/// What a handler gives.
+/// The future that a handler returns.
 pub(crate) type Answering<'a> = BoxFuture<'a, Result<Reply, Refusal>>;
 
-/// What answers those who show no token, by the headers of the request.
+/// A handler that needs no token and sees only the request headers.
 pub(crate) type OpenRun = for<'a> fn(&'a Arc<App>, &'a HeaderMap) -> Answering<'a>;
 
-/// What answers.
+/// An operation's handler.
 #[derive(Clone, Copy)]
 pub(crate) enum Run {
-    /// Without a token; with [`Who::Administrator`] only where the gateway is told so.
+    /// Needs no token. With [`Who::Administrator`], that applies only if the gateway is configured to allow
+    /// it.
     Open(OpenRun),
     Guarded(for<'a> fn(Call<'a>) -> Answering<'a>),
 }
 
-/// The handler of a row, as in `run!(call => users(call.app, &call.caller, call.query()))`.
+/// Wraps a handler for the table, as in `run!(call => users(call.app, &call.caller, call.query()))`.
 macro_rules! run {
     ($call:ident => $answer:expr) => {
         $crate::routes::table::Run::Guarded(|$call| Box::pin(async move { $answer.await }))
@@ -159,28 +160,28 @@ macro_rules! run {
 }
 pub(crate) use run;
 
-/// A row of the table: one call.
+/// One API operation: a row of the route table.
 pub(crate) struct Operation {
     pub(crate) method: Method,
-    /// With names where something stands that differs: `{name}` up to the next slash, `{*path}` to the end.
+    /// Path template. `{name}` matches one segment, and `{*path}` the rest of the path.
     pub(crate) path: &'static str,
-    /// Another path that leads here, and is not told.
+    /// An undocumented alias of `path`.
     also: Option<&'static str>,
-    /// What programs call it.
+    /// The OpenAPI `operationId`.
     pub(crate) id: &'static str,
-    /// Under which heading it stands.
+    /// The OpenAPI tag.
     pub(crate) subject: &'static str,
     pub(crate) about: &'static str,
     pub(crate) who: Who,
     pub(crate) query: Vec<Parameter>,
     pub(crate) headers: Vec<Parameter>,
     pub(crate) takes: Content,
-    /// By status, where all went well.
+    /// Status and body of each successful response.
     pub(crate) gives: Vec<(u16, Content)>,
-    /// What it may be refused with, beyond what any call may.
+    /// Error codes beyond those common to all operations.
     pub(crate) codes: Vec<ErrorCode>,
     pub(crate) label: RouteLabel,
-    /// What answers.
+    /// The handler.
     pub(crate) run: Option<Run>,
 }
 
@@ -232,33 +233,33 @@ impl Operation {
         Self::new(Method::OPTIONS, path, id, who)
     }
 
-    /// What answers it.
+    /// Sets the handler.
     pub(crate) fn to(self, run: Run) -> Self {
         Self { run: Some(run), ..self }
     }
 
-    /// What it does, in a sentence or two.
+    /// Sets the OpenAPI summary, a sentence or two.
     pub(crate) fn about(self, about: &'static str) -> Self {
         Self { about, ..self }
     }
 
-    /// Its body is JSON that is read as this type.
+    /// Declares a JSON request body of type `T`.
     pub(crate) fn takes<T: JsonSchema>(self) -> Self {
         Self { takes: Content::Json(SchemaGenerator::subschema_for::<T>), ..self }
     }
 
-    /// Its body is bytes.
+    /// Declares a binary request body.
     pub(crate) fn takes_bytes(self, media: &'static str) -> Self {
         Self { takes: Content::Bytes(media), ..self }
     }
 
-    /// It answers this type as JSON, with this status.
+    /// Declares a JSON response of type `T`.
     pub(crate) fn answers<T: JsonSchema>(mut self, status: u16) -> Self {
         self.gives.push((status, Content::Json(SchemaGenerator::subschema_for::<T>)));
         self
     }
 
-    /// It answers bytes.
+    /// Declares a binary response for each status.
     pub(crate) fn gives_bytes(
         mut self,
         media: &'static str,
@@ -268,60 +269,60 @@ impl Operation {
         self
     }
 
-    /// It answers without a body.
+    /// Declares a response without a body.
     pub(crate) fn gives_nothing(mut self, status: u16) -> Self {
         self.gives.push((status, Content::Nothing));
         self
     }
 
-    /// What its query may say.
+    /// Sets the query parameters.
     pub(crate) fn query(self, query: impl IntoIterator<Item = Parameter>) -> Self {
         Self { query: query.into_iter().collect(), ..self }
     }
 
-    /// What its headers may say.
+    /// Adds request headers.
     pub(crate) fn headers(mut self, headers: impl IntoIterator<Item = Parameter>) -> Self {
         self.headers.extend(headers);
         self
     }
 
-    /// It takes an `Idempotency-Key`.
+    /// Declares support for `Idempotency-Key`.
     pub(crate) fn once(self) -> Self {
         self.headers([ONCE]).fails([ErrorCode::IdempotencyConflict])
     }
 
-    /// What it may be refused with, beyond what any call may.
+    /// Adds error codes beyond those common to all operations.
     pub(crate) fn fails(mut self, codes: impl IntoIterator<Item = ErrorCode>) -> Self {
         self.codes.extend(codes);
         self
     }
 
-    /// What metrics call it.
+    /// Sets the route label used in metrics.
     pub(crate) fn label(self, label: RouteLabel) -> Self {
         Self { label, ..self }
     }
 
-    /// Another path that leads to it, for those who know that one.
+    /// Sets an undocumented alias of the path.
     pub(crate) fn also(self, path: &'static str) -> Self {
         Self { also: Some(path), ..self }
     }
 }
 
-/// All calls of one path.
+/// A route: all operations on one path.
 pub(crate) struct Place {
     pub(crate) operations: Vec<Operation>,
-    /// The methods, as `Allow` names them.
+    /// The value of the `Allow` header.
     pub(crate) allow: String,
 }
 
 impl Place {
-    /// What answers GET answers HEAD, too.
+    /// Returns the operation for a method. HEAD falls back to GET.
     pub(crate) fn operation(&self, method: &Method) -> Option<&Operation> {
         let of = |method: &Method| self.operations.iter().find(|operation| operation.method == *method);
         of(method).or_else(|| of(&Method::GET).filter(|_| *method == Method::HEAD))
     }
 
-    /// Whether it answers without a token.
+    /// Whether the route is served without a token.
     pub(crate) fn is_open(&self, metrics_open: bool) -> bool {
         let is_open = |operation: &Operation| {
             matches!(operation.run, Some(Run::Open(_))) && (operation.who == Who::Open || metrics_open)
@@ -343,7 +344,8 @@ impl Place {
         known.map(Method::as_str).collect::<Vec<_>>().join(", ")
     }
 
-    /// All that leads here. Of what is in a tree its root is a part, with its slash and without.
+    /// Returns all path patterns of this route. A `{*path}` route also matches the tree's root, with or
+    /// without a trailing slash.
     fn paths(&self) -> Vec<String> {
         let mut paths = Vec::new();
         for operation in &self.operations {
@@ -359,7 +361,7 @@ impl Place {
     }
 }
 
-/// Where a request leads.
+/// A matched route and its path parameters.
 #[derive(Clone, Copy)]
 pub(crate) struct Found<'t, 'p> {
     pub(crate) place: &'t Place,
@@ -367,15 +369,15 @@ pub(crate) struct Found<'t, 'p> {
     pub(crate) names: (&'p str, &'p str),
 }
 
-/// All calls there are, and what leads to them.
+/// All routes, and the router that matches paths to them.
 pub(crate) struct Table {
     pub(crate) places: Vec<Place>,
-    /// By path, which of the places.
+    /// Maps a path to an index in `places`.
     router: Router<usize>,
 }
 
 impl Table {
-    /// Rows below their headings.
+    /// Builds the table from operations grouped by OpenAPI tag.
     pub(crate) fn new(rows: impl IntoIterator<Item = (&'static str, Vec<Operation>)>) -> Self {
         let mut places: Vec<Place> = Vec::new();
         for (subject, operations) in rows {
@@ -392,14 +394,14 @@ impl Table {
         for (index, place) in places.iter_mut().enumerate() {
             place.allow = place.methods();
             for path in place.paths() {
-                // One that leads elsewhere already is found by the test that every row is reached.
+                // Conflicts are caught by the test that every row is reachable.
                 let _ = router.insert(path, index);
             }
         }
         Self { places, router }
     }
 
-    /// Where a raw path leads.
+    /// Matches a path that is still percent-encoded.
     pub(crate) fn find<'p>(&self, path: &'p str) -> Option<Found<'_, 'p>> {
         let found = self.router.at(path).ok()?;
         let mut names = found.params.iter().map(|(_, value)| value);

@@ -1,4 +1,4 @@
-//! Tenants, for administrators.
+//! Tenant administration routes.
 
 use std::sync::Arc;
 
@@ -34,29 +34,29 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/tenants", "listTenants", Who::Administrator)
             .to(run!(call => list(call.app, &call.caller, call.query())))
             .answers::<TenantsPageJson>(200)
-            .about("All tenants, in the order of their names.")
+            .about("Lists tenants, sorted by name.")
             .query([
                 AFTER,
                 LIMIT,
-                Parameter::flag("deleted", "Only those that were deleted and are still being emptied."),
+                Parameter::flag("deleted", "Lists deleted tenants whose files are still being removed."),
             ]),
         Operation::post("/api/nfs/tenants", "createTenant", Who::Administrator)
             .to(run!(call => create(call.app, &call.caller, call.ask)))
             .takes::<NewTenant>()
             .answers::<TenantJson>(201)
-            .about("Makes a tenant.")
+            .about("Creates a tenant.")
             .once()
             .fails([ErrorCode::AlreadyExists]),
         Operation::get("/api/nfs/tenants/{tenant}", "getTenant", Who::Administrator)
             .to(run!(call => show(call.app, &call.caller, call.names.0)))
             .answers::<TenantJson>(200)
-            .about("One tenant.")
+            .about("Returns a tenant.")
             .fails([ErrorCode::NotFound]),
         Operation::delete("/api/nfs/tenants/{tenant}", "deleteTenant", Who::Administrator)
             .to(run!(call => delete(call.app, &call.caller, call.names.0, &call.ask.head)))
             .answers::<DeletedJson>(202)
             .answers::<TenantJson>(200)
-            .about("Deletes a tenant with all that it has.")
+            .about("Deletes a tenant. Its files are removed in the background.")
             .query([DRY_RUN])
             .once()
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
@@ -64,32 +64,32 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => set_quota(call.app, &call.caller, call.names.0, call.ask)))
             .takes::<NewQuota>()
             .answers::<TenantJson>(200)
-            .about("Says what a tenant may use. What is left out is not limited, also where it was before.")
+            .about("Replaces a tenant's quota. Omitted or null fields mean unlimited.")
             .fails([ErrorCode::NotFound]),
         changed(
             "/api/nfs/tenants/{tenant}/suspend",
             "suspendTenant",
             run!(call => change(call.app, &call.caller, (call.names.0, TenantChange::Suspend), call.ask)),
         )
-        .about("Closes a tenant: its keys open nothing, and what it shares is hidden."),
+        .about("Suspends a tenant. Its keys are rejected, and the files it shares are hidden."),
         changed(
             "/api/nfs/tenants/{tenant}/resume",
             "resumeTenant",
             run!(call => change(call.app, &call.caller, (call.names.0, TenantChange::Resume), call.ask)),
         )
-        .about("Opens a suspended tenant again."),
+        .about("Resumes a suspended tenant."),
         changed(
             "/api/nfs/tenants/{tenant}/rename",
             "renameTenant",
             run!(call => change(call.app, &call.caller, (call.names.0, TenantChange::Rename), call.ask)),
         )
         .takes::<NewName>()
-        .about("Gives a tenant another name, and changes nothing else.")
+        .about("Renames a tenant.")
         .fails([ErrorCode::AlreadyExists]),
     ]
 }
 
-/// Tenants in the order of their names, paged by `after` and `limit`; with `deleted=true` those of which something is left.
+/// Lists tenants by name. `deleted=true` lists deleted tenants whose files are still being removed.
 pub(super) async fn list(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -121,7 +121,7 @@ struct TenantsPageJson {
     next: Option<String>,
 }
 
-/// A tenant that is gone.
+/// A deleted tenant.
 #[derive(Serialize, JsonSchema)]
 struct DeletedJson {
     id: TenantId,
@@ -149,7 +149,8 @@ pub(super) async fn create(app: &Arc<App>, caller: &Authenticated, ask: Ask) -> 
     Ok(reply::json(StatusCode::CREATED, &TenantJson::from(&made)))
 }
 
-/// Deletes a tenant with all that it has; with `dry_run=true` only says which, and whether it could be done.
+/// Deletes a tenant and all its data. `dry_run=true` only checks that this is possible, and returns the
+/// tenant.
 pub(super) async fn delete(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -175,7 +176,7 @@ pub(super) async fn delete(
     Ok(reply::json(StatusCode::ACCEPTED, &DeletedJson { id: tenant }))
 }
 
-/// What is changed of a tenant as a whole.
+/// A change to a tenant's status or name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TenantChange {
     Suspend,
@@ -189,7 +190,7 @@ struct NewName {
     name: String,
 }
 
-/// Suspends a tenant, resumes it, or gives it another name.
+/// Suspends, resumes or renames a tenant.
 pub(super) async fn change(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -215,7 +216,8 @@ pub(super) async fn change(
     Ok(reply::json(StatusCode::OK, &TenantJson::from(&tenant)))
 }
 
-/// Changes the tenant that a request names, and gives its id: the same to a request that is sent again, also where the name is nobody's by then, or another's.
+/// Applies a change to the named tenant and returns its ID. An idempotent retry gets the same ID, even if the
+/// name has since been freed or reused.
 async fn change_named(
     app: &App,
     caller: &Authenticated,
@@ -223,7 +225,7 @@ async fn change_named(
     head: &Parts,
     change: impl FnOnce(TenantId) -> Change,
 ) -> Result<TenantId, Refusal> {
-    // Of what the request says: whom a name means may have changed when it is sent again.
+    // The fingerprint covers the name as given, because the name may refer to another tenant on a retry.
     let once = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint: print.finish() });
     let named = match name.parse() {
         Ok(id) => Ok(id),
@@ -231,7 +233,8 @@ async fn change_named(
     };
     let tenant = match &named {
         Ok(tenant) => *tenant,
-        // This very request may have done it, and its answer was lost. The filer knows by its key; nobody has the id that is drawn here.
+        // This may be a retry of the request that freed the name. The filer recognises it by its key, and the
+        // random ID matches no tenant.
         Err(missing) if missing.code == ErrorCode::NotFound && once.is_some() => {
             TenantId::from_random(app.deps.random.u128())
         }
@@ -245,7 +248,7 @@ async fn change_named(
     Ok(changed.and_then(|id| TenantId::from_slice(&id)).unwrap_or(tenant))
 }
 
-/// What a tenant may use; what is left out is not limited.
+/// A quota. Omitted or null fields mean unlimited.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewQuota {
@@ -272,14 +275,14 @@ pub(super) async fn set_quota(
     let quota: Quota = json::read::<NewQuota>(ask.body).await?.into();
     let tenant = find_tenant(app, caller, &path::decode(raw)?).await?.usage.tenant;
     tracing::info!(%by, %tenant, ?quota, "an administrator says what a tenant may use");
-    // Said once more it changes nothing more.
+    // Setting a quota is idempotent, so no key is needed.
     app.deps.filer.administer(token(caller), Change::SetQuota { tenant, quota }, None).await?;
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
     Ok(reply::json(StatusCode::OK, &TenantJson::from(&tenant)))
 }
 
-/// The id of the tenant that a request names, or of the caller's own, for one who manages that (see [`App::manager`]). Any other takes an
-/// administrator.
+/// Returns the ID of the named tenant, or by default the caller's. The caller must be a manager (see
+/// [`App::manager`]); only administrators may name another tenant.
 pub(super) async fn managed(
     app: &App,
     caller: &Authenticated,

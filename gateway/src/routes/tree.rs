@@ -1,4 +1,4 @@
-//! Which tree a path names: the caller's own, or one named in front.
+//! Determines which tree a path refers to: the caller's own, another tenant's or a shared namespace.
 
 use hay_client::filer::{Member, Resolve, Tenant, WhichTenants};
 use hay_common::error::{ErrorCode, Failure};
@@ -8,12 +8,12 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::request::path::{MOUNTS, TreePath};
 
-/// Reads the path of a request, and whose tree it lies in: the caller's own, for an administrator any, for others one that lets them see
-/// what is at the path.
+/// Parses a request path and switches the caller to its tree. Administrators can access every tree. Other
+/// callers can access their own, and trees in which they may see the path.
 ///
 /// # Errors
-/// `invalid_path`; `not_found` for a tree that is not open to the caller: only an administrator hears whether there is
-/// such a tenant.
+/// Returns `invalid_path`, or `not_found` for an inaccessible tree. Only administrators learn whether the
+/// tenant exists.
 pub(super) async fn tree_path(
     app: &App,
     caller: Authenticated,
@@ -22,11 +22,11 @@ pub(super) async fn tree_path(
     open(app, caller, TreePath::parse(raw)?).await
 }
 
-/// As [`tree_path`], for what is resolved at once: where a tenant is named in front of the path, the filer finds out by itself whose tree that is, and
-/// the name comes last.
+/// Like [`tree_path`], for a path that is resolved right away. A tenant prefix is not looked up, but returned
+/// as the last element for the filer to resolve in the same call.
 ///
 /// # Errors
-/// As [`tree_path`].
+/// See [`tree_path`].
 pub(super) async fn path_to_resolve(
     app: &App,
     caller: Authenticated,
@@ -40,10 +40,10 @@ pub(super) async fn path_to_resolve(
     }
 }
 
-/// Finds out whose tree a path lies in, or in which shared namespace.
+/// Switches the caller to the tenant's tree or shared namespace that contains the path.
 ///
 /// # Errors
-/// As [`tree_path`].
+/// See [`tree_path`].
 pub(crate) async fn open(
     app: &App,
     caller: Authenticated,
@@ -53,17 +53,18 @@ pub(crate) async fn open(
     if path.names_below_mounts().is_none() {
         return Ok((path, caller));
     }
-    // By its id from here on, and every call after this one asks again whether it is open.
+    // Later calls name the tree by ID, and each checks access again.
     match app.deps.filer.mounted(token(&caller), path.as_str()).await? {
         Some((tree, below)) => Ok((path.behind_its_mount(below), caller.in_tree(tree))),
         None => Ok((path, caller)),
     }
 }
 
-/// The same for what is granted. On a mount itself the tenant whose tree it stands in says what its own users may do.
+/// Like `open`, for grants. A mount point itself stays in the member's tree, where the member grants access
+/// to its own users.
 ///
 /// # Errors
-/// As [`tree_path`].
+/// See [`tree_path`].
 pub(super) async fn open_to_grant(
     app: &App,
     caller: Authenticated,
@@ -75,11 +76,11 @@ pub(super) async fn open_to_grant(
     }
 }
 
-/// The same for what is said of the directories of a tree, which answers for any path. Where the path means a shared namespace that is not mounted there, that
-/// would be the answer for the wrong tree.
+/// Like `open`, for directory policies, which can be queried for any path. Rejects a path in a shared
+/// namespace that is not mounted in this tree, since the result would describe the wrong tree.
 ///
 /// # Errors
-/// As [`tree_path`]; `not_found` for such a path, to those who may know of the namespace.
+/// See [`tree_path`]. Returns `not_found` for such a path if the caller may see the namespace.
 pub(super) async fn open_to_say(
     app: &App,
     caller: Authenticated,
@@ -95,9 +96,9 @@ pub(super) async fn open_to_say(
     match app.deps.filer.resolve(token(&caller), mount).await {
         Ok(_) => Ok((path, caller)),
         Err(failure) => match failure.code {
-            // The tree has one of its own by that name.
+            // The tree has an ordinary directory with that name.
             ErrorCode::IsDirectory => Ok((path, caller)),
-            // Nothing is there, or what is left of a membership.
+            // There is no entry, or only the mount of a former membership.
             ErrorCode::NotFound | ErrorCode::LinkRevoked | ErrorCode::LinkDangling => {
                 Err(not_mounted(path.as_str(), &namespace.members))
             }
@@ -106,7 +107,8 @@ pub(super) async fn open_to_say(
     }
 }
 
-/// Says how to get to a path in a shared namespace from a tree in which that is not mounted.
+/// Builds the error for a namespace that is not mounted, suggesting a member's tree through which it is
+/// reachable.
 fn not_mounted(path: &str, members: &[Member]) -> Failure {
     let way = members.iter().find(|member| member.has_joined).map(|member| {
         format!(": an administrator gets there by one that does, as /tenant:{}/{path}", member.tenant)
@@ -126,19 +128,19 @@ async fn of_tenant(
         return Ok((path, caller));
     }
     if !who.principal.administrator {
-        // Every call after this one asks again whether it is.
+        // Each later call checks access again.
         let tree = app.deps.filer.open_tree(token(&caller), name, path.as_str()).await?;
         return Ok((path, caller.in_tree(tree)));
     }
-    // By its id from here on: the name may be another's before the request is through.
+    // Use the ID from here on, because the name may be reassigned during the request.
     let tree = find_tenant(app, &caller, name).await?.usage.tenant;
     Ok((path, caller.in_tree(tree)))
 }
 
-/// The tenant of a name or an id.
+/// Looks up a tenant by name or ID.
 ///
 /// # Errors
-/// `not_found`; `forbidden` to all but administrators.
+/// Returns `not_found`, or `forbidden` if the caller is not an administrator.
 pub(super) async fn find_tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Tenant, Failure> {
     one(app, caller, WhichTenants::Named(name.to_owned())).await
 }

@@ -1,4 +1,5 @@
-//! Resumable uploads as tus 1.0 speaks of them (<https://tus.io/protocols/resumable-upload>), with all of its extensions.
+//! Resumable uploads by the tus 1.0 protocol (<https://tus.io/protocols/resumable-upload>) and its
+//! extensions.
 
 use std::sync::Arc;
 
@@ -39,11 +40,11 @@ const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 const VERSION: HeaderValue = HeaderValue::from_static("1.0.0");
 const EXTENSIONS: &str =
     "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination,concatenation";
-/// The media type of bytes that go on with an upload.
+/// Media type of a body that continues an upload.
 const OFFSET_BYTES: &str = "application/offset+octet-stream";
-/// What is answered where the checksum is another: tus has a status of its own for it.
+/// The status that tus defines for a checksum mismatch.
 const CHECKSUM_MISMATCH: u16 = 460;
-/// In front of an upload's name in its URL.
+/// URL prefix of an upload.
 const PLACE: &str = "/api/tus/";
 
 const SAID: [Parameter; 1] = [Parameter::text("Tus-Resumable", "`1.0.0`.").required()];
@@ -54,51 +55,51 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => options(call.app, call.caller)))
             .gives_nothing(204)
             .also("/api/tus/")
-            .about("Which version and extensions of tus are spoken."),
+            .about("Returns the supported tus version and extensions."),
         Operation::post("/api/tus", "tusCreate", Who::Editor)
             .to(run!(call => spoken(call)))
             .takes_bytes(OFFSET_BYTES)
             .gives_nothing(201)
-            .about("Begins an upload. `filename` or `path` in `Upload-Metadata` says where the file is to stand.")
+            .about("Starts a tus upload. `filename` or `path` in `Upload-Metadata` gives the destination.")
             .headers(SAID)
             .headers([
-                Parameter::text("Upload-Length", "Bytes of the file."),
-                Parameter::text("Upload-Defer-Length", "`1`: they are said later."),
-                Parameter::text("Upload-Metadata", "Names, each with a value in Base64.").required(),
-                Parameter::text("Upload-Concat", "`partial`, or `final;` and the URLs of parts."),
+                Parameter::text("Upload-Length", "File size in bytes."),
+                Parameter::text("Upload-Defer-Length", "`1` if the size will be given later."),
+                Parameter::text("Upload-Metadata", "Comma-separated pairs of a key and a Base64 value.").required(),
+                Parameter::text("Upload-Concat", "`partial`, or `final;` followed by the URLs of the parts."),
             ])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::QuotaExceeded])
             .label(RouteLabel::Put),
         Operation::head("/api/tus/{id}", "tusOffset", Who::Editor)
             .to(run!(call => spoken(call)))
             .gives_nothing(200)
-            .about("Where an upload goes on: `Upload-Offset`.")
+            .about("Returns an upload's current offset in `Upload-Offset`.")
             .headers(SAID)
             .fails([ErrorCode::NotFound]),
         Operation::patch("/api/tus/{id}", "tusAppend", Who::Editor)
             .to(run!(call => spoken(call)))
             .takes_bytes(OFFSET_BYTES)
             .gives_nothing(204)
-            .about("Goes on with an upload. With its last byte the file appears.")
+            .about("Appends to an upload. The file is published when its last byte arrives.")
             .headers(SAID)
             .headers([
-                Parameter::text("Upload-Offset", "Where the body begins in the file.").required(),
-                Parameter::text("Upload-Checksum", "`sha1` or `sha256`, and the digest of the body in Base64."),
+                Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required(),
+                Parameter::text("Upload-Checksum", "`sha1` or `sha256`, a space, and the body's digest in Base64."),
             ])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])
             .label(RouteLabel::Put),
         Operation::post("/api/tus/{id}", "tusOverride", Who::Editor)
             .to(run!(call => spoken(call)))
             .gives_nothing(204)
-            .about("Any of the others, for clients that can't send its method.")
+            .about("Performs another tus request, for clients that cannot send its method.")
             .headers(SAID)
-            .headers([Parameter::text("X-HTTP-Method-Override", "Its method.").required()])
+            .headers([Parameter::text("X-HTTP-Method-Override", "The method to perform.").required()])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict])
             .label(RouteLabel::Put),
         Operation::delete("/api/tus/{id}", "tusTerminate", Who::Editor)
             .to(run!(call => spoken(call)))
             .gives_nothing(204)
-            .about("Gives an upload up.")
+            .about("Aborts an upload.")
             .headers(SAID)
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict]),
     ]
@@ -120,7 +121,7 @@ async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, Refusal
     Ok(reply)
 }
 
-/// Answers a request in the words of tus.
+/// Dispatches a tus request, and adds the protocol's headers and status codes to the response.
 async fn spoken(call: Call<'_>) -> Result<Reply, Refusal> {
     let Call { app, caller, names: (name, _), ask } = call;
     let known = app.whoami(&caller).await;
@@ -158,7 +159,7 @@ async fn spoken(call: Call<'_>) -> Result<Reply, Refusal> {
     }
 }
 
-/// `Upload-Metadata`: pairs of a name and a value.
+/// Parses `Upload-Metadata` into key-value pairs.
 fn metadata(text: &str) -> Result<Vec<(String, String)>, Failure> {
     let pair = |pair: &str| {
         let (name, value) = pair.trim().split_once(' ').unwrap_or((pair.trim(), ""));
@@ -173,7 +174,7 @@ fn metadata(text: &str) -> Result<Vec<(String, String)>, Failure> {
     text.split(',').filter(|pair| !pair.trim().is_empty()).map(pair).collect()
 }
 
-/// What is to become of an upload that begins.
+/// Parses the parameters of a new upload from the request headers.
 async fn wanted(
     app: &App,
     caller: Authenticated,
@@ -260,7 +261,8 @@ async fn post(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, 
     let mut reply = created(&at, Some(expires_ms));
     let is_whole = if has_body {
         let digest = checksum(&head.headers)?;
-        // The client knows the upload by this answer alone: what has come of the body is told, and not what went wrong with the rest.
+        // Only this response gives the client the upload's URL, so report the offset reached instead of an
+        // error.
         let end = match take(app, (at, upload.clone()), (&head, body), digest).await {
             Ok(end) => end,
             Err(refusal) if refusal.code() == ErrorCode::DigestMismatch => {
@@ -280,7 +282,7 @@ async fn post(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, 
     Ok(reply)
 }
 
-/// Makes a file of parts.
+/// Concatenates partial uploads into a file.
 async fn join(
     app: &Arc<App>,
     (caller, there): (Authenticated, Authenticated),
@@ -293,7 +295,7 @@ async fn join(
     let name = |url: &str| url.trim_end_matches('/').rsplit('/').next().unwrap_or(url).to_owned();
     let parts = urls.split_whitespace().map(|url| Ongoing::parse(caller, &name(url)));
     let parts: Vec<Ongoing> = parts.collect::<Result<_, _>>()?;
-    // The answer to an earlier try was lost. The same parts for another file are none of that, and refused below.
+    // Detect a retry whose first response was lost. Reusing the parts for a different file is rejected below.
     if let Some(first) = parts.first()
         && let FoundUpload::Done(CameOfIt::Joined(id), _) = first.find(app).await?
     {
@@ -325,7 +327,7 @@ async fn join(
 async fn head(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, Refusal> {
     let at = Ongoing::parse(caller, name)?;
     let mut found = at.find(app).await?;
-    // Whoever hears that all has come takes it that the file is there.
+    // A client that sees the full offset assumes that the file exists, so publish it first.
     if let FoundUpload::Open(upload) = &found
         && upload.size == Some(upload.seen.bytes)
         && !upload.path.is_empty()
@@ -358,7 +360,7 @@ async fn head(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply
     Ok(reply)
 }
 
-/// `Upload-Checksum`.
+/// Parses `Upload-Checksum`.
 fn checksum(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
     let Some(said) = text(headers, &CHECKSUM)? else { return Ok(None) };
     let (algorithm, digest) = said.split_once(' ').unwrap_or((said, ""));
@@ -382,7 +384,7 @@ async fn patch(app: &Arc<App>, caller: Authenticated, name: &str, ask: Ask) -> R
     let (size, digest) = (bytes(&head.headers, &UPLOAD_LENGTH)?, checksum(&head.headers)?);
     let mut upload = match at.find(app).await? {
         FoundUpload::Open(upload) => upload,
-        // The answer to the last request was lost.
+        // A retry of the final request, whose response was lost.
         FoundUpload::Done(CameOfIt::Put(put), _) if put.entry.size == offset && body.is_end_stream() => {
             return Ok(went_on(offset, None));
         }

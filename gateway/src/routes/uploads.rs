@@ -1,4 +1,4 @@
-//! Uploads in numbered chunks, which come in any order and side by side.
+//! Resumable uploads in numbered chunks, which may arrive in any order and in parallel.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,9 +43,9 @@ use crate::resumable::{Note, Ongoing, begin, piece};
 const CONDITIONS: [Parameter; 2] = [
     Parameter::text(
         "If-Match",
-        "ETags, or `*`: only replaces a file that has one of them when the upload is complete.",
+        "A list of ETags, or `*`. The existing file must match when the upload completes.",
     ),
-    Parameter::text("If-None-Match", "`*`: only makes a new file."),
+    Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
 ];
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -54,7 +54,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => init(call.app, call.caller, call.ask)))
             .takes::<NewUploadJson>()
             .answers::<BegunJson>(201)
-            .about("Begins an upload of a file in chunks, which come in any order and side by side.")
+            .about("Starts an upload in numbered chunks, which may be sent in any order and in parallel.")
             .headers(CONDITIONS)
             .once()
             .fails([
@@ -72,10 +72,10 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => chunk(call.app, call.caller, call.names, call.ask)))
             .takes_bytes("application/octet-stream")
             .gives_nothing(204)
-            .about("Stores a chunk of an upload, the first of which has number 0. Sent again it takes the place of the one before.")
+            .about("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
             .headers([
-                Parameter::text("X-Haystore-Sha256", "SHA-256 of the chunk, in hexadecimal: other bytes are refused."),
-                Parameter::text("Content-Digest", "The same as `sha-256=:BASE64:`."),
+                Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 of the chunk. A mismatch is rejected."),
+                Parameter::text("Content-Digest", "SHA-256 of the chunk in the form `sha-256=:BASE64:`."),
             ])
             .fails([
                 ErrorCode::NotFound,
@@ -91,21 +91,21 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/upload/{id}", "getUpload", Who::Editor)
             .to(run!(call => show(call.app, call.caller, (call.names.0, call.query()))))
             .answers::<UploadJson>(200)
-            .about("How far an upload is, and which chunks have come.")
-            .query([Parameter::text("after", "`next` of an answer that did not name all ranges.")])
+            .about("Returns an upload's progress and the chunks received.")
+            .query([Parameter::text("after", "The previous response's `next`, to list further ranges.")])
             .fails([ErrorCode::NotFound]),
         Operation::get("/api/nfs/upload/{id}/chunks", "listChunks", Who::Editor)
             .to(run!(call => chunks(call.app, call.caller, (call.names.0, call.query()))))
             .answers::<ChunksPageJson>(200)
-            .about("The SHA-256 of the chunks that have come, in their order.")
+            .about("Lists the received chunks in order, with their SHA-256.")
             .query([AFTER, LIMIT])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict]),
         Operation::post("/api/nfs/upload/{id}/complete", "completeUpload", Who::Editor)
             .to(run!(call => finish(call.app, call.caller, (call.names.0, call.query()))))
             .answers::<EntryJson>(200)
             .answers::<EntryJson>(201)
-            .about("Makes the file of an upload appear. Asked again it gives the same answer.")
-            .query([Parameter::text("etag", "The ETag that the file is to have: where it would have another, none is made.")])
+            .about("Completes an upload and publishes the file. A retry returns the same response.")
+            .query([Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published.")])
             .fails([
                 ErrorCode::NotFound,
                 ErrorCode::UploadIncomplete,
@@ -121,15 +121,15 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::delete("/api/nfs/upload/{id}", "abortUpload", Who::Editor)
             .to(run!(call => abort(call.app, call.caller, call.names.0)))
             .gives_nothing(204)
-            .about("Gives an upload up, with all that has come of it.")
+            .about("Aborts an upload and discards its chunks.")
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict]),
         Operation::get("/api/nfs/uploads", "listUploads", Who::Anybody)
             .to(run!(call => list(call.app, call.caller, call.query())))
             .answers::<UploadsPageJson>(200)
-            .about("The caller's uploads that are under way, or those of everybody.")
+            .about("Lists uploads in progress: the caller's own, or all uploads into a tree.")
             .query([
-                Parameter::flag("all", "Those of everybody into the tree, for who manages it, so that they can be given up."),
-                Parameter::text("path", "A path as in `/tenant:NAME/`: those into the tree in which it lies."),
+                Parameter::flag("all", "Lists all callers' uploads into the tree, so a manager can abort them."),
+                Parameter::text("path", "Selects the tree that contains this path, such as `/tenant:NAME/`."),
                 AFTER,
                 LIMIT,
             ])
@@ -137,49 +137,49 @@ pub(super) fn calls() -> Vec<Operation> {
     ]
 }
 
-/// As the requirements write it, and what else may be said.
+/// The parameters of a new upload.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewUploadJson {
     path: String,
     total_size: Option<u64>,
     chunk_size: Option<u64>,
-    /// Of the whole, in hexadecimal.
+    /// Hexadecimal SHA-256 of the whole file.
     sha256: Option<String>,
     content_type: Option<String>,
     #[serde(default)]
     metadata: BTreeMap<String, String>,
-    /// How many seconds it is kept after something has come.
+    /// Seconds for which the upload is kept after it last received data.
     ttl: Option<u64>,
 }
 
-/// As the requirements write it.
+/// A newly started upload.
 #[derive(Debug, Serialize, JsonSchema)]
 struct BegunJson {
     upload_id: String,
     chunk_count: Option<u64>,
 }
 
-/// How an upload is.
+/// The state of an upload.
 #[derive(Debug, Serialize, JsonSchema)]
 struct UploadJson {
     upload_id: String,
     path: String,
     complete: bool,
-    /// Of the file, once it is complete.
+    /// The file's ETag, once the upload is complete.
     etag: Option<String>,
     total_size: Option<u64>,
     chunk_size: Option<u64>,
     chunk_count: Option<u64>,
     received_bytes: u64,
-    /// Chunks that have come: the numbers of the first and the last of each range.
+    /// The received chunks, as inclusive ranges of chunk numbers.
     #[serde(skip_serializing_if = "Option::is_none")]
     received: Option<Vec<(u64, u64)>>,
-    /// From which place on there may be more ranges.
+    /// Present if there may be more ranges. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u32>,
     begun: Option<Moment>,
-    /// Whom the key stands for by which it was begun.
+    /// The principal that started the upload.
     begun_by: Option<PrincipalId>,
     expires_at: Option<Moment>,
 }
@@ -208,7 +208,7 @@ fn bad(text: impl Into<String>) -> Failure {
 }
 
 impl NewUploadJson {
-    /// Bytes of a chunk.
+    /// Validates the chunk size and returns it in bytes.
     fn piece_bytes(&self) -> Result<u32, Failure> {
         let bytes = self.chunk_size.unwrap_or(CHUNK_BYTES_MAX as u64);
         let known = UPLOAD_PIECE_BYTES_MIN as u64..=UPLOAD_PIECE_BYTES_MAX as u64;
@@ -307,7 +307,7 @@ async fn chunk(
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// What is said of every upload that is under way.
+/// Describes an upload in progress, without its received ranges.
 fn told(at: &Ongoing, upload: &Upload) -> UploadJson {
     UploadJson {
         upload_id: at.name(),
@@ -397,7 +397,7 @@ async fn chunks(
     Ok(reply::json(StatusCode::OK, &ChunksPageJson { chunks, next }))
 }
 
-/// The answer with a file that an upload became, under the path that was asked for.
+/// Builds the response for a completed upload. The entry has the path that the client requested.
 pub(super) fn done(Completed { put, sent }: Completed, path: String) -> Reply {
     let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
     let (hash, modified_ms, mut entry) = (put.entry.content_hash, put.entry.modified_ms, put.entry);
@@ -460,7 +460,7 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
 mod tests {
     use super::*;
 
-    /// As the requirements write them.
+    /// Uses the example request and response from the requirements.
     #[test]
     fn the_calls_of_the_requirements_are_understood() {
         let init = r#"{"path": "/files/large-video.mp4", "total_size": 5368709120, "chunk_size": 8388608}"#;

@@ -1,4 +1,4 @@
-//! What tenants have used and how they are charged, who has which content, and what tenants have from each other by shares.
+//! Routes for usage reports, the charging policy, content references and contents exchanged through shares.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -35,42 +35,43 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/usage/report", "getUsageReport", Who::Tenant)
             .to(run!(call => report(call.app, &call.caller, call.query())))
             .answers::<UsageReportJson>(200)
-            .about("What a tenant has used, day by day and in total, as JSON or with format=csv as a table.")
+            .about("Returns a tenant's daily and total usage, as JSON or CSV.")
             .query([
                 TENANT,
-                day("from", "The first day, as in 2026-12-01; the first of the last day's month unless it is said."),
-                day("to", "The last day; today unless it is said."),
-                Parameter::text("format", "json or csv."),
+                day("from", "The first day in UTC, such as 2026-12-01. Default: the first day of the \
+                    month of `to`."),
+                day("to", "The last day in UTC. Default: today."),
+                Parameter::text("format", "`json` (default) or `csv`."),
             ])
             .fails([ErrorCode::NotFound]),
         Operation::get("/api/nfs/usage/charging", "getCharging", Who::Administrator)
             .to(run!(call => charging(call.app, &call.caller)))
             .answers::<HowChargedJson>(200)
-            .about("How tenants are charged."),
+            .about("Returns the charging policy."),
         Operation::put("/api/nfs/usage/charging", "setCharging", Who::Administrator)
             .to(run!(call => set_charging(call.app, &call.caller, call.ask)))
             .takes::<WantedCharging>()
             .answers::<HowChargedJson>(200)
-            .about("Says how tenants are charged. The same said once more has it reckoned anew."),
+            .about("Sets the charging policy. Setting the same policy again recalculates the charges."),
         Operation::get("/api/nfs/usage/contents", "listContentsOfFile", Who::Administrator)
             .to(run!(call => contents_of(call.app, call.caller, call.query())))
             .answers::<FileContentsJson>(200)
-            .about("The hashes of the contents of a file, in their order: of a large one there is one for each chunk.")
-            .query([Parameter::text("path", "Where the file is.").required(), AFTER])
+            .about("Lists a file's content hashes in order, one per chunk.")
+            .query([Parameter::text("path", "Path of the file.").required(), AFTER])
             .fails([ErrorCode::NotFound, ErrorCode::IsDirectory]),
         Operation::get("/api/nfs/contents/{hash}", "getContent", Who::Administrator)
             .to(run!(call => content(call.app, &call.caller, call.names.0)))
             .answers::<ContentJson>(200)
-            .about("Which tenants refer to a content, how often, by which copies, and who pays for it.")
+            .about("Returns a content's copies, and each tenant's references and charges for it.")
             .fails([ErrorCode::NotFound, ErrorCode::TooLarge]),
         Operation::get("/api/nfs/shares/contents", "listSharedContents", Who::TenantWriter)
             .to(run!(call => shared(call.app, call.caller, call.query())))
             .answers::<SharedContentsJson>(200)
-            .about("The contents that a tenant has from others by shares, or that others have from it.")
+            .about("Lists the contents that a tenant has received or given through shares.")
             .query([
                 TENANT,
-                Parameter::flag("to_others", "Those that others have from it."),
-                Parameter::text("hash", "Only this content."),
+                Parameter::flag("to_others", "Lists contents given to other tenants instead of those received."),
+                Parameter::text("hash", "Checks only the content with this SHA-256."),
                 AFTER,
                 LIMIT,
             ])
@@ -84,17 +85,17 @@ fn bad(text: impl Into<String>) -> Failure {
 
 const MS_PER_HOUR: u128 = 3_600_000;
 
-/// What was used, rounded down to whole numbers.
+/// Usage over a period, rounded down to integers.
 #[derive(Serialize, JsonSchema)]
 struct UsedJson {
     stored_byte_hours: u128,
     charged_byte_hours: u128,
-    /// Of the tenant's files, at the end.
+    /// Size of the tenant's files at the end of the period.
     bytes: u64,
     files: u64,
-    /// Imported from others.
+    /// Bytes imported from other tenants.
     shared_in_bytes: u64,
-    /// Imported by others.
+    /// Bytes imported by other tenants.
     shared_out_bytes: u64,
 }
 
@@ -118,29 +119,29 @@ struct UsedDayJson {
     used: UsedJson,
 }
 
-/// What a tenant has used.
+/// A tenant's usage report.
 #[derive(Serialize, JsonSchema)]
 struct UsageReportJson {
     tenant: TenantId,
-    /// Null where nothing is left of the tenant.
+    /// The tenant's name, or null if the tenant has been deleted and fully removed.
     name: Option<String>,
     charging: Charging,
     from: String,
     to: String,
     days: Vec<UsedDayJson>,
-    /// Added up before it is rounded.
+    /// The total over all days, summed before rounding.
     total: UsedJson,
 }
 
-/// The day of a moment, as in 2026-12-31.
+/// Formats the date of a timestamp, as in 2026-12-31.
 fn date(ms: u64) -> String {
     rfc3339(ms).split('T').next().unwrap_or_default().to_owned()
 }
 
-/// A moment of a day.
+/// Parses a date and returns its last millisecond.
 fn day(text: &str) -> Result<u64, Failure> {
     match text.len() {
-        // A day counts to its end.
+        // `moment` maps a date to the midnight that ends it.
         10 => Ok(moment(text)?.saturating_sub(1)),
         _ => Err(bad(format!("{text:?} is no day as in 2026-12-31"))),
     }
@@ -172,7 +173,8 @@ fn report_json(report: &UsageReport, (from_ms, to_ms): (u64, u64)) -> UsageRepor
     }
 }
 
-/// Numbers, days and an id: nothing that a spreadsheet could take for a formula.
+/// Formats the report as CSV. It holds only numbers, dates and an ID, so a spreadsheet cannot mistake a cell
+/// for a formula.
 fn report_csv(report: &UsageReport) -> String {
     let head =
         "tenant,day,stored_byte_hours,charged_byte_hours,bytes,files,shared_in_bytes,shared_out_bytes\n";
@@ -183,7 +185,7 @@ fn report_csv(report: &UsageReport) -> String {
         let (shared_in, shared_out) = (used.shared_in_bytes, used.shared_out_bytes);
         let numbers =
             format!("{stored_byte_hours},{charged_byte_hours},{bytes},{files},{shared_in},{shared_out}");
-        // Writing into a text can't fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(table, "{},{day},{numbers}", report.tenant);
     }
     table
@@ -204,7 +206,7 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
     };
     let tenant = match given("tenant") {
         None => None,
-        // Also of one of which nothing is left but this.
+        // An ID also works for a removed tenant, of which only the usage history remains.
         Some(name) => match name.parse() {
             Ok(id) => Some(id),
             Err(_) => Some(named(app, caller, name).await?),
@@ -218,7 +220,7 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
     })
 }
 
-/// The tenant of a name: everybody knows his own. Or the shared namespace at a path.
+/// Resolves a tenant name or a shared namespace's path. Any caller may name its own tenant.
 async fn named(app: &App, caller: &Authenticated, name: &str) -> Result<TenantId, Failure> {
     if let Some(namespace) = namespaces::at_path(app, caller, name).await? {
         return Ok(namespace);
@@ -230,15 +232,15 @@ async fn named(app: &App, caller: &Authenticated, name: &str) -> Result<TenantId
     Ok(find_tenant(app, caller, name).await?.usage.tenant)
 }
 
-/// How tenants are charged.
+/// The charging policy and the state of its calculation.
 #[derive(Serialize, JsonSchema)]
 struct HowChargedJson {
     charging: Charging,
-    /// By what they pay until the next reckoning is through.
+    /// The policy applied until the next calculation finishes.
     in_force: Charging,
-    /// When that was reckoned.
+    /// Time of the last calculation.
     reckoned: Option<Moment>,
-    /// Whether the next one is under way.
+    /// Whether a calculation is running.
     reckoning: bool,
 }
 
@@ -284,7 +286,7 @@ async fn contents_of(app: &Arc<App>, caller: Authenticated, query: Option<&str>)
     let wanted =
         Resolve { path: path.as_str().to_owned(), offset, chunks: REFS_PER_ROW_MAX as u32, suffix: None };
     let found = app.deps.filer.resolve(token(&caller), wanted).await?;
-    // Named with its slash, or the root of a tree.
+    // The path has a trailing slash or is the root of a tree.
     if found.entry.kind == EntryKind::Directory {
         return Err(Refusal::new(ErrorCode::IsDirectory, "a directory has no contents: name a file in it"));
     }
@@ -296,16 +298,16 @@ async fn contents_of(app: &Arc<App>, caller: Authenticated, query: Option<&str>)
     Ok(reply::json(StatusCode::OK, &value))
 }
 
-/// A content and who refers to it. The first three are the columns of `content_refs`.
+/// A content and the tenants that reference it. The first three fields are the columns of `content_refs`.
 #[derive(Serialize, JsonSchema)]
 struct ContentJson {
     content_hash: String,
     ref_count: u64,
-    /// By `tenant:NAME`, or for a shared namespace by its path: how often.
+    /// Reference counts, keyed by `tenant:NAME` or by a shared namespace's path.
     tenant_refs: BTreeMap<String, u64>,
     size: u32,
     charging: Charging,
-    /// How many bytes each of them pays for.
+    /// Bytes charged to each tenant or namespace.
     charged_bytes: BTreeMap<String, u64>,
     copies: Vec<CopyJson>,
 }
@@ -313,15 +315,15 @@ struct ContentJson {
 #[derive(Serialize, JsonSchema)]
 struct CopyJson {
     id: CopyId,
-    /// Null where it is in no volume yet.
+    /// The volume that holds the copy, or null while it is staged in the filer.
     volume: Option<VolumeId>,
     stored_bytes: u32,
     state: &'static str,
-    /// Who reads it.
+    /// The tenants and namespaces that use this copy.
     tenants: Vec<String>,
 }
 
-/// What stands for a tenant, or for a shared namespace, which goes by the path at which it is mounted.
+/// Returns `tenant:NAME` for a tenant, or the mount path for a shared namespace.
 fn label(name: Option<&str>, id: TenantId) -> String {
     match name {
         Some(name) if name.contains('/') => format!("/{name}"),
@@ -382,9 +384,10 @@ struct SharedContentsJson {
 struct SharedContentJson {
     content_hash: String,
     size: u32,
-    /// The other tenant, or the shared namespace.
+    /// The ID of the other tenant, or of the shared namespace.
     tenant: TenantId,
-    /// public, explicit or consortium.
+    /// `explicit` if the share names tenants, `public` if it does not, or `consortium` for a shared
+    /// namespace.
     share_type: String,
     since: Moment,
 }
@@ -438,7 +441,7 @@ mod tests {
         TenantId::from_random(n << 64)
     }
 
-    /// As the requirements write it: `{"tenant:A": 2, "tenant:B": 1}`.
+    /// Checks the format given in the requirements: `{"tenant:A": 2, "tenant:B": 1}`.
     #[test]
     fn golden_references_to_a_content() {
         let copy = |n: u128, state| Copy {

@@ -1,5 +1,5 @@
-//! Volumes made, sealed, verified and compacted because an administrator asks for it. What is asked for stands in the log, with who
-//! did.
+//! Administrative routes that create, adopt, seal, scrub and compact volumes. Each action is logged with its
+//! caller.
 
 use std::sync::Arc;
 
@@ -23,58 +23,57 @@ use crate::reply::{self, Refusal, Reply};
 use crate::request::query::Query;
 
 pub(super) fn calls() -> Vec<Operation> {
-    let class = "Of which contents: `small` (up to 256 KiB) or `large`.";
+    let class = "The size class: `small` (contents up to 256 KiB) or `large`.";
     vec![
         Operation::post("/api/nfs/volumes", "createVolumes", Who::Administrator)
             .to(run!(call => create(call.app, &call.caller, call.query())))
             .answers::<MadeVolumesJson>(200)
-            .about("Makes further volumes.")
+            .about("Creates volumes.")
             .query([
                 Parameter::text("class", class).required(),
-                Parameter::number("count", (1, VOLUMES_CREATED_AT_ONCE), "How many; 1 unless it is said."),
+                Parameter::number("count", (1, VOLUMES_CREATED_AT_ONCE), "Number of volumes. Default: 1."),
             ])
             .fails([ErrorCode::PreconditionFailed]),
         Operation::post("/api/nfs/volumes/adopt", "adoptVolumes", Who::Administrator)
             .to(run!(call => adopt(call.app, &call.caller, call.query())))
             .answers::<AdoptedJson>(200)
             .about(
-                "Enters the volumes in the masters' map that volume servers have and the masters know \
-                nothing of.",
+                "Registers volumes that exist on volume servers but are unknown to the masters.",
             )
             .query([
                 DRY_RUN,
                 Parameter::flag(
                     "merge",
-                    "Instead: what servers hold under the numbers of other volumes becomes a part of those.",
+                    "Instead merges volumes with conflicting IDs into the registered volumes.",
                 ),
             ]),
         Operation::post("/api/nfs/volumes/{volume}/seal", "sealVolume", Who::Administrator)
             .to(run!(call => seal(call.app, &call.caller, call.names.0, call.query())))
             .answers::<VolumeJson>(200)
-            .about("Seals a volume for good.")
+            .about("Permanently seals a volume.")
             .query([DRY_RUN])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/verify", "getVerification", Who::Administrator)
             .to(run!(call => chore(call.app, &call.caller, (call.names.0, Chore::Verify), true)))
             .answers::<ChoreJson>(200)
-            .about("How the verification of a volume goes on each of its servers.")
+            .about("Returns the progress of a volume's scrub on each of its servers.")
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/verify", "verifyVolume", Who::Administrator)
             .to(run!(call => chore(call.app, &call.caller, (call.names.0, Chore::Verify), false)))
             .answers::<ChoreJson>(200)
-            .about("Has every server of a volume read its copy to the end, in the background.")
+            .about("Starts scrubbing every replica of a volume in the background.")
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/compact", "getCompaction", Who::Administrator)
             .to(run!(call => chore(call.app, &call.caller, (call.names.0, Chore::Compact), true)))
             .answers::<ChoreJson>(200)
-            .about("How the compaction of a volume goes on each of its servers.")
+            .about("Returns the progress of a volume's compaction on each of its servers.")
             .fails([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/compact", "compactVolume", Who::Administrator)
             .to(run!(call => chore(call.app, &call.caller, (call.names.0, Chore::Compact), false)))
             .answers::<ChoreJson>(200)
             .about(
-                "Has every server of a sealed volume write its copy anew without what was deleted, in \
-                the background.",
+                "Starts compacting every replica of a sealed volume in the background, which reclaims \
+                 the space of deleted needles.",
             )
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
     ]
@@ -85,7 +84,7 @@ struct MadeVolumesJson {
     volumes: Vec<VolumeJson>,
 }
 
-/// Makes `count=` further volumes of `class=`.
+/// Creates `count=` volumes of size class `class=`.
 pub(super) async fn create(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -108,7 +107,7 @@ pub(super) async fn create(
     Ok(reply::json(StatusCode::OK, &MadeVolumesJson { volumes }))
 }
 
-/// Seals a volume for good; with `dry_run=true` only says whether it could be done.
+/// Permanently seals a volume. `dry_run=true` only checks that this is possible.
 pub(super) async fn seal(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -125,36 +124,36 @@ pub(super) async fn seal(
     Ok(reply::json(StatusCode::OK, &VolumeJson::from(&volume)))
 }
 
-/// A volume that is left alone, and why.
+/// A skipped volume, with the reason.
 #[derive(Serialize, JsonSchema)]
 struct LeftVolumeJson {
     volume: VolumeId,
     reason: String,
 }
 
-/// Volumes that were entered in the masters' map.
+/// The result of registering volumes with the masters.
 #[derive(Serialize, JsonSchema)]
 struct AdoptedJson {
     dry_run: bool,
-    /// How many.
+    /// Number of volumes registered.
     volumes: u32,
     first: Vec<VolumeId>,
     needles: u64,
     size_bytes: u64,
-    /// How many lack copies.
+    /// Number of under-replicated volumes among them.
     lacking: u32,
-    /// How many are left alone.
+    /// Number of volumes skipped.
     left: u32,
     left_first: Vec<LeftVolumeJson>,
-    /// Whether there are further ones.
+    /// Whether more unregistered volumes remain.
     more: bool,
-    /// How many servers were heard.
+    /// Number of volume servers that responded.
     servers: u32,
-    /// The addresses of those that were not.
+    /// Addresses of the volume servers that did not respond.
     silent: Vec<String>,
 }
 
-/// Enters the volumes in the masters' map that servers have and the masters know nothing of; with `dry_run=true` only says which those are.
+/// Registers volumes that exist on servers but are unknown to the masters. `dry_run=true` only reports them.
 pub(super) async fn adopt(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -184,39 +183,40 @@ pub(super) async fn adopt(
     Ok(reply::json(StatusCode::OK, &adopted))
 }
 
-/// How a server verifies or compacts its copy.
+/// Progress of a scrub or compaction on one replica.
 #[derive(Serialize, JsonSchema)]
 struct ChoreProgressJson {
     done_bytes: u64,
     of_bytes: u64,
     ended_ms: Option<u64>,
     result: String,
-    /// Damaged needles that it has met, those included that could be mended.
+    /// Number of damaged needles found, including repaired ones.
     damaged: u64,
 }
 
-/// What one server says of background work.
+/// The status of a background job on one volume server.
 #[derive(Serialize, JsonSchema)]
 struct ServerChoreJson {
     node: NodeId,
     address: String,
-    /// `waiting`, `running`, `done`, `failed`, or `unknown` where nobody has asked for it; null where the server does not say.
+    /// `waiting`, `running`, `done`, `failed`, or `unknown` if the job was not requested since the server
+    /// started. Null if the server reported no status; see `problem`.
     state: Option<&'static str>,
     #[serde(flatten)]
     progress: Option<ChoreProgressJson>,
-    /// Why the server does not do it, or that it says nothing.
+    /// Why the server rejected the job or did not respond.
     problem: Option<String>,
 }
 
-/// Background work on a volume.
+/// The status of a background job (scrub or compaction) on a volume.
 #[derive(Serialize, JsonSchema)]
 struct ChoreJson {
     volume: VolumeId,
     servers: Vec<ServerChoreJson>,
 }
 
-/// Has every server of a volume verify or compact its copy, or only asks each how that goes. Nobody waits for its end here: it may
-/// take hours.
+/// Starts a scrub or compaction on every replica, or with `only_look` just reports its progress. Does not
+/// wait for the job, which may take hours.
 pub(super) async fn chore(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -230,7 +230,8 @@ pub(super) async fn chore(
         may_begin(&volume, chore)?;
         tracing::info!(%by, volume = %id, ?chore, "an administrator asks for background work");
     }
-    // What is copied to a server for the first time is looked at as it comes, and is no copy yet.
+    // A member that is still receiving its initial copy is not a replica yet, and verifies the data as it
+    // arrives.
     let copies = volume.members.iter().filter(|member| !member.filling);
     let servers = join_all(copies.map(|member| ask(app, member, id, chore, only_look))).await;
     Ok(reply::json(StatusCode::OK, &ChoreJson { volume: id, servers }))
@@ -253,7 +254,7 @@ fn may_begin(volume: &VolumeInfo, chore: Chore) -> Result<(), Failure> {
     }
 }
 
-/// What one server says. That it says nothing keeps nobody from hearing the others.
+/// Queries one server. A failure becomes its `problem`, so the other servers are still reported.
 async fn ask(
     app: &Arc<App>,
     member: &VolumeMember,
