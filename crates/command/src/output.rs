@@ -1,36 +1,33 @@
-//! What goes to stdout and stderr. With `--json` stdout holds JSON and nothing else.
+//! Writes to stdout and stderr. With `--json`, stdout carries only JSON.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 
 use serde::Serialize;
 
-/// Where a command speaks.
+/// A command's output streams and format.
 #[derive(Debug, Clone, Copy)]
 pub struct Output {
     json: bool,
 }
 
 impl Output {
-    /// Speaks JSON on stdout if `json`.
+    /// Selects JSON or human-readable output.
     pub fn new(json: bool) -> Self {
         Self { json }
     }
 
-    /// Whether stdout is for programs.
+    /// Whether `--json` was given.
     pub fn json(self) -> bool {
         self.json
     }
 
-    /// A line for people on stdout.
-    ///
-    /// # Errors
-    /// When stdout can't be written, but for a pipe that was closed.
+    /// Prints a line of text to stdout. A closed pipe is not an error.
     pub fn line(self, text: impl Display) -> io::Result<()> {
         unless_closed(writeln!(io::stdout().lock(), "{text}"))
     }
 
-    /// A JSON document on stdout, on one line.
+    /// Prints a JSON document to stdout on one line.
     ///
     /// # Errors
     /// As [`Output::line`].
@@ -40,14 +37,14 @@ impl Output {
         unless_closed(written.and_then(|()| out.write_all(b"\n")))
     }
 
-    /// A remark on stderr. That stderr is closed is nobody's trouble.
+    /// Prints a diagnostic to stderr, ignoring write errors.
     pub fn note(self, text: impl Display) {
         let _ = writeln!(io::stderr().lock(), "{text}");
     }
 }
 
-/// `hay volume repair --all --yes | head`: the reader has seen enough, and the command still does its work and says by its exit code how that ended.
-/// What only lists writes to stdout by itself, and ends there.
+/// Ignores a broken pipe, so that `hay volume repair --all --yes | head` still finishes its work and returns
+/// its exit code. Commands that only list write to stdout directly and stop at a broken pipe.
 fn unless_closed(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

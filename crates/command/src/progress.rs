@@ -1,4 +1,4 @@
-//! A progress bar on stderr, where that is a terminal; nothing elsewhere.
+//! A progress bar on stderr, shown only on a terminal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,10 +7,10 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const TEMPLATE: &str = "{spinner} {msg} {bytes}/{total_bytes} {wide_bar} {binary_bytes_per_sec}, {eta} left";
-/// Where nobody knows how much it will be.
+/// Template for a transfer of unknown size.
 const TEMPLATE_OPEN: &str = "{spinner} {msg} {bytes}, {binary_bytes_per_sec}";
 
-/// The bar of one command. Cheap to clone.
+/// A command's progress bar. Cheap to clone.
 #[derive(Clone)]
 pub struct Progress {
     bar: ProgressBar,
@@ -18,18 +18,18 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A bar for `what`, with nothing to do yet.
+    /// Creates a bar labelled `what`, with a total of zero.
     pub fn new(what: &'static str) -> Self {
         Self::with(what, TEMPLATE)
     }
 
-    /// The same without an end that is known.
+    /// Creates a bar for a transfer of unknown size.
     pub fn open(what: &'static str) -> Self {
         Self::with(what, TEMPLATE_OPEN)
     }
 
     fn with(what: &'static str, template: &str) -> Self {
-        // The draw target hides itself where stderr is no terminal.
+        // The draw target is hidden automatically if stderr is not a terminal.
         let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style);
@@ -39,23 +39,23 @@ impl Progress {
         Self { bar, moved: Arc::default() }
     }
 
-    /// A bar that nobody sees.
+    /// Creates a bar that is never drawn.
     pub fn hidden() -> Self {
         Self { bar: ProgressBar::hidden(), moved: Arc::default() }
     }
 
-    /// Further bytes to move.
+    /// Adds `bytes` to the total.
     pub fn expect(&self, bytes: u64) {
         self.bar.inc_length(bytes);
     }
 
-    /// Bytes that moved.
+    /// Records transferred bytes.
     pub fn advance(&self, bytes: u64) {
         self.moved.fetch_add(bytes, Ordering::Relaxed);
         self.bar.inc(bytes);
     }
 
-    /// Bytes that need not move: they are there already. They say nothing of the rate.
+    /// Records bytes that were already at the destination, without distorting the rate estimate.
     pub fn found(&self, bytes: u64) {
         if bytes > 0 {
             self.advance(bytes);
@@ -63,22 +63,22 @@ impl Progress {
         }
     }
 
-    /// The same bar, for one try of one file.
+    /// Returns a handle to the same bar with its own byte count, for one attempt at one file.
     pub fn part(&self) -> Self {
         Self { bar: self.bar.clone(), moved: Arc::default() }
     }
 
-    /// The bytes of this part have to move once more.
+    /// Subtracts this handle's bytes from the bar, because they must be transferred again.
     pub fn take_back(&self) {
         self.bar.dec(self.moved.swap(0, Ordering::Relaxed));
     }
 
-    /// Writes a line without tearing the bar.
+    /// Hides the bar while `line` prints.
     pub fn say(&self, line: impl FnOnce()) {
         self.bar.suspend(line);
     }
 
-    /// Takes the bar away.
+    /// Removes the bar from the terminal.
     pub fn finish(&self) {
         self.bar.finish_and_clear();
     }

@@ -1,4 +1,4 @@
-//! How a command ends: its exit code, and for a failure what is said about it.
+//! Exit codes and the error type of commands.
 
 use hay_common::error::ErrorCode;
 use hay_http_client::ApiError;
@@ -8,52 +8,51 @@ use hay_http_client::remote::RemotePathError;
 /// Exit codes. They are documented in `hay --help` and never change their meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// All was done.
+    /// Success.
     Ok = 0,
-    /// It failed, the comparison found a difference, or damage was found.
+    /// The command failed, or found a difference or corruption.
     Failed = 1,
-    /// The command line or the credentials can't be used.
+    /// Invalid command line or unusable credentials.
     Usage = 2,
-    /// Nothing is at that path.
+    /// The path or object was not found.
     NotFound = 3,
-    /// No token, a wrong one, or one that may not do this.
+    /// Missing or invalid token, or permission denied.
     Denied = 4,
-    /// The server can't be reached, or the connection broke for good.
+    /// The server is unreachable, or the connection was lost.
     Unreachable = 5,
-    /// Some of it was done, some failed.
+    /// Some of the work succeeded and some failed.
     Partial = 6,
 }
 
-/// The end of a command that could not do its work.
+/// An error that ends a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stop {
-    /// The exit code.
     pub exit: Exit,
-    /// A stable word for programs.
+    /// A stable, machine-readable error code.
     pub code: String,
-    /// What happened to what, and the way out. Empty: nothing is to be said.
+    /// The object, the cause and the next step. If empty, nothing is printed.
     pub message: String,
 }
 
 impl Stop {
-    /// The command line asks for something that can't be.
+    /// An error in the command line.
     pub fn usage(message: impl Into<String>) -> Self {
         Self { exit: Exit::Usage, code: "usage".into(), message: message.into() }
     }
 
-    /// A local cause: files, terminal, system.
+    /// A local failure, such as a file, terminal or system error.
     pub fn local(message: impl Into<String>) -> Self {
         Self { exit: Exit::Failed, code: "local".into(), message: message.into() }
     }
 
-    /// Whether what is still to be done would only fail in the same way, for a long time.
+    /// Whether a batch should be abandoned, because its remaining items would fail in the same way.
     pub fn ends_everything(&self) -> bool {
         self.exit == Exit::Unreachable || self.code == ErrorCode::Unauthenticated.as_str()
     }
 
-    /// The same end, with what it was about in front.
+    /// Prefixes the message with the object that it concerns.
     pub fn about(mut self, what: &str) -> Self {
-        // A silent end stays silent.
+        // An error without a message stays silent.
         if !self.message.is_empty() {
             self.message = format!("{what}: {}", self.message);
         }
@@ -61,7 +60,7 @@ impl Stop {
     }
 }
 
-/// The exit code for an error code of the server's.
+/// Maps a server error code to an exit code.
 fn exit_for(code: ErrorCode) -> Exit {
     match code {
         ErrorCode::NotFound => Exit::NotFound,
@@ -90,7 +89,7 @@ impl From<ApiError> for Stop {
         };
         let mut message = error.to_string();
         if error.code() == Some(ErrorCode::Unavailable) && message.contains("no connection") {
-            // That is what one part of the server says of another, and not which.
+            // This error means that one service cannot reach another, but does not say which.
             message.push_str(" (`hay wait --timeout 5s` says what is not ready)");
         }
         Self { exit, code, message }
@@ -111,7 +110,7 @@ impl From<RemotePathError> for Stop {
 
 impl From<std::io::Error> for Stop {
     fn from(error: std::io::Error) -> Self {
-        // `hay ls | head`: the reader has seen enough, which is no failure to speak of.
+        // As in `hay ls | head`: a reader that stops early is not a failure.
         if error.kind() == std::io::ErrorKind::BrokenPipe {
             return Self { exit: Exit::Ok, code: "closed".into(), message: String::new() };
         }

@@ -1,49 +1,49 @@
-//! Answers of the server. Unknown fields are passed over, so that an older `hay` reads a newer server.
+//! Response types. Unknown fields are ignored, so that an older client works with a newer server.
 
 use serde::{Deserialize, Serialize};
 
-/// What stands at a path.
+/// The type of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EntryType {
-    /// Bytes.
+    /// A regular file.
     File,
-    /// Other entries.
+    /// A directory.
     Directory,
-    /// A name for something in the tree of another tenant.
+    /// A link to a path in another tenant's tree.
     Symlink,
-    /// A shared namespace.
+    /// The mount point of a shared namespace.
     Mount,
 }
 
-/// One line of a listing.
+/// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The last segment.
+    /// The last path segment.
     pub name: String,
-    /// The whole path, without a slash in front; a directory's ends in one.
+    /// The full path, without a leading slash. A directory's path ends in a slash.
     pub path: String,
-    /// File, directory or link.
+    /// The type of the entry.
     #[serde(rename = "type")]
     pub kind: EntryType,
-    /// Bytes; 0 for a directory.
+    /// Size in bytes; 0 for a directory.
     #[serde(default)]
     pub size: u64,
     /// The content hash, without quotes.
     #[serde(default, deserialize_with = "unquoted")]
     pub etag: Option<String>,
-    /// When it was written, as the server says it.
+    /// The modification time, as sent by the server.
     #[serde(default)]
     pub modified: Option<serde_json::Value>,
-    /// As the writer gave it.
+    /// The content type given at upload.
     #[serde(default)]
     pub content_type: Option<String>,
-    /// Where a link leads, where that is told.
+    /// A link's target, if the server returned it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
 }
 
-/// An entity tag without the quotes that it has in a header.
+/// Deserializes an entity tag, removing the quotes that it has in HTTP headers.
 fn unquoted<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let tag: Option<String> = Option::deserialize(deserializer)?;
     Ok(tag.map(|tag| tag.trim_matches('"').to_owned()))
@@ -52,9 +52,9 @@ fn unquoted<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<
 /// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Listing {
-    /// In the order of their names' bytes.
+    /// The entries, sorted bytewise by name.
     pub entries: Vec<Entry>,
-    /// Where the next page begins, if there is one.
+    /// Cursor for the next page, if there is one.
     #[serde(default)]
     pub next: Option<String>,
 }
@@ -62,11 +62,11 @@ pub struct Listing {
 /// A chunk of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileChunk {
-    /// SHA-256 of its bytes.
+    /// SHA-256 of the chunk.
     pub hash: String,
-    /// Where it begins in the file.
+    /// Byte offset in the file.
     pub offset: u64,
-    /// Its bytes.
+    /// Size in bytes.
     pub size: u32,
 }
 
@@ -76,40 +76,41 @@ pub struct FileChunks {
     /// The content hash of the file, without quotes.
     #[serde(deserialize_with = "unquoted")]
     pub etag: Option<String>,
-    /// In their order.
+    /// The chunks, in file order.
     pub chunks: Vec<FileChunk>,
-    /// Where the next page begins, if there is one.
+    /// Cursor for the next page, if there is one.
     pub next: Option<u64>,
 }
 
-/// What HEAD tells.
+/// The metadata returned by a HEAD request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Stat {
-    /// The path, with a slash in front.
+    /// The path, with a leading slash.
     pub path: String,
     /// File or directory.
     #[serde(rename = "type")]
     pub kind: EntryType,
-    /// Bytes of a file.
+    /// Size in bytes; `None` for a directory.
     pub size: Option<u64>,
     /// The content hash, without quotes.
     pub etag: Option<String>,
-    /// `Last-Modified` as it came.
+    /// The unparsed `Last-Modified` header.
     pub modified: Option<String>,
-    /// As the writer gave it.
+    /// The content type given at upload.
     pub content_type: Option<String>,
-    /// `X-Haystore-Meta-*` as it came, names in lower case.
+    /// The `X-Haystore-Meta-*` headers, keyed by lower-case name without the prefix.
     pub metadata: std::collections::BTreeMap<String, String>,
-    /// Where it really stands, if a link led to it.
+    /// The real path, if the request followed a link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
-    /// How it is cut, where that was asked for.
+    /// The file's chunks, if they were requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunks: Option<Vec<FileChunk>>,
 }
 
 impl Stat {
-    /// Whether it is a directory that stands at the path itself. What a link leads to is not removed or renamed by way of it.
+    /// Whether this is a directory that was not reached through a link. Deletes and renames do not follow
+    /// links.
     pub fn is_own_directory(&self) -> bool {
         self.kind == EntryType::Directory && self.link.is_none()
     }

@@ -1,4 +1,4 @@
-//! Folders as tar or zip files.
+//! Downloads directories as tar or zip archives.
 
 use bytes::Bytes;
 use http::Method;
@@ -13,29 +13,26 @@ use super::fetch::STALL_MAX;
 use super::routes;
 use crate::remote::RemotePath;
 
-/// Said behind the archive: how many files it lacks.
+/// HTTP trailer with the number of files missing from the archive.
 const LEFT_OUT: &str = "x-haystore-left-out";
 
-/// An archive that is coming.
+/// An archive download in progress.
 pub struct Archive {
     client: Client,
-    /// Where it comes from.
+    /// The request URL, for attributing errors to a server.
     asked: Url,
     body: reqwest::Body,
     left_out: Option<u64>,
 }
 
 impl Client {
-    /// Asks for a directory, with all that is below it, as a `tar` or `zip` file.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Starts downloading a directory tree in `format`, which is `tar` or `zip`.
     pub async fn archive(&self, directory: &RemotePath, format: &str) -> Result<Archive, ApiError> {
         let wanted = json!({ "path": directory.as_str(), "format": format }).to_string();
         let response = self
             .with_retries(|| {
                 let request = self.request(Method::POST, routes::ARCHIVE);
-                // Without these what is said behind the body is not sent (RFC 9110, section 6.5.1).
+                // The server sends trailers only if these headers are present (RFC 9110, section 6.5.1).
                 let request = request.header(TE, "trailers").header(CONNECTION, "TE");
                 self.send_soon(request.header(CONTENT_TYPE, "application/json").body(wanted.clone()))
             })
@@ -47,10 +44,10 @@ impl Client {
 }
 
 impl Archive {
-    /// Its next bytes; `None` when all have come.
+    /// Returns the next bytes, or `None` at the end of the archive.
     ///
     /// # Errors
-    /// When the connection breaks, or the server breaks it off: what came is no archive then.
+    /// Fails if the stream breaks, stalls or is aborted by the server. The archive is then incomplete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
         loop {
             let next = tokio::time::timeout(STALL_MAX, self.body.frame()).await;
@@ -68,7 +65,7 @@ impl Archive {
         }
     }
 
-    /// How many files it lacks, where the server has said so.
+    /// Number of files missing from the archive, once the server's trailer has arrived.
     pub fn left_out(&self) -> Option<u64> {
         self.left_out
     }

@@ -1,4 +1,4 @@
-//! The audit log.
+//! Reads the audit log.
 
 use hay_common::audit::Stream;
 use hay_common::ids::TenantId;
@@ -25,39 +25,37 @@ pub struct AuditFilter {
     pub path: Option<String>,
 }
 
-/// Some records of one chain.
+/// Describes the records of one hash chain within a page.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct AuditChain {
-    /// Whose it is; `None`: the cluster's own.
+    /// The chain's tenant, or `None` for the cluster's own chains.
     pub tenant: Option<TenantId>,
-    /// What it is about.
+    /// The category of records in the chain.
     pub stream: Stream,
-    /// The last record that is not kept any more, as `NUMBER:HASH`.
+    /// The last expired record, as `NUMBER:HASH`.
     pub dropped: String,
-    /// The last record.
+    /// The newest record, as `NUMBER:HASH`.
     pub head: String,
-    /// How many of the page's records are of it.
+    /// Number of this chain's records in the page.
     pub records: usize,
-    /// Whether no more come after them.
+    /// Whether the chain ends in this page.
     pub end: bool,
 }
 
-/// A page of the log.
+/// One page of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct AuditPage {
-    /// Those of the first chain, then those of the next.
+    /// The records, grouped by chain.
     pub records: Vec<Value>,
-    /// In the same order.
+    /// The chains, in the same order as `records`.
     pub chains: Vec<AuditChain>,
-    /// Where to go on.
+    /// Cursor for the next page, if there is one.
     pub next: Option<String>,
 }
 
 impl Client {
-    /// A page of the audit log after a place; with `proof` all that it takes to verify it.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the page of the audit log after the cursor `after`. `proof` adds the data needed to verify the
+    /// records.
     pub async fn audit(
         &self,
         wanted: &AuditFilter,

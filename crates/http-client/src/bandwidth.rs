@@ -1,4 +1,4 @@
-//! As many bytes a second as `--bandwidth` says, shared by all that is under way.
+//! Implements `--bandwidth`, a rate limit shared by all concurrent transfers.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,27 +11,27 @@ use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Sleep;
 
-/// Whoever has moved nothing for a while may catch up on so much of it at once.
+/// Maximum burst after an idle period, as time at the configured rate.
 const SAVED_MAX: Duration = Duration::from_millis(100);
-/// Bodies are sent in pieces of so many bytes, so that none holds the others up.
+/// Bodies are sent in pieces of this size, so that concurrent transfers interleave fairly.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// A limit that transfers share.
+/// A rate limit shared by several transfers.
 pub struct Bandwidth {
     bytes_per_s: u64,
     clock: SharedClock,
-    /// When all that was taken so far has gone, at this rate.
+    /// Monotonic time at which all bytes reserved so far will have been transferred.
     free_at: Mutex<Duration>,
 }
 
 impl Bandwidth {
-    /// A limit of so many bytes a second.
+    /// Creates a limit of `bytes_per_s` bytes per second.
     pub fn new(bytes_per_s: u64, clock: SharedClock) -> Arc<Self> {
         let free_at = Mutex::new(clock.monotonic());
         Arc::new(Self { bytes_per_s: bytes_per_s.max(1), clock, free_at })
     }
 
-    /// How long to wait before so many bytes go.
+    /// Reserves `bytes` and returns how long to wait before transferring them.
     fn delay(&self, bytes: usize) -> Duration {
         let now = self.clock.monotonic();
         let mut free_at = self.free_at.lock();
@@ -40,7 +40,7 @@ impl Bandwidth {
         begins.saturating_sub(now)
     }
 
-    /// Waits until so many bytes may have come.
+    /// Accounts for `bytes` received, sleeping if necessary to stay within the limit.
     pub(super) async fn take(&self, bytes: usize) {
         let delay = self.delay(bytes);
         if !delay.is_zero() {
@@ -49,11 +49,11 @@ impl Bandwidth {
     }
 }
 
-/// A body that goes no faster than it may.
+/// A rate-limited request body.
 pub(super) struct Paced<B> {
     inner: B,
     bandwidth: Arc<Bandwidth>,
-    /// What has left the body, and is sent when the time has come.
+    /// Bytes read from `inner` but not yet sent.
     held: Bytes,
     wait: Option<Pin<Box<Sleep>>>,
 }
@@ -83,7 +83,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Paced<B> {
         }
         let bytes = self.held.len().min(PIECE_BYTES);
         if self.wait.is_none() {
-            // A timer takes a millisecond even for no time at all.
+            // Even a zero-length sleep takes a millisecond.
             let delay = Some(self.bandwidth.delay(bytes)).filter(|delay| !delay.is_zero());
             self.wait = delay.map(|delay| Box::pin(tokio::time::sleep(delay)));
         }
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(bandwidth.delay(500), Duration::from_millis(500));
         assert_eq!(bandwidth.delay(1), Duration::from_millis(1_000));
         clock.advance(Duration::from_secs(60));
-        // Of a minute without a byte only a little is made up for.
+        // An idle minute earns only `SAVED_MAX` of burst.
         assert_eq!(bandwidth.delay(1_000), Duration::ZERO);
         assert_eq!(bandwidth.delay(1), Duration::from_millis(900));
     }
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(body.size_hint().exact(), Some(bytes.len() as u64));
         let before = tokio::time::Instant::now();
         assert_eq!(body.collect().await.unwrap().to_bytes(), bytes);
-        // By a clock that stands still, piece number n waits for n seconds.
+        // The manual clock never advances, so piece n waits n seconds.
         assert_eq!(before.elapsed().as_secs(), 15);
     }
 }

@@ -1,4 +1,4 @@
-//! A request body that another task fills, with a length that is known or not.
+//! A streaming request body fed by another task, of known or unknown length.
 
 use std::io;
 use std::pin::Pin;
@@ -11,30 +11,31 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-/// Pieces that may wait between reader and connection.
+/// Capacity of the channel between the local reader and the connection.
 pub const PIECES_WAITING: usize = 2;
 
-/// What a reader hands on.
+/// A message from the local reader.
 #[derive(Debug)]
 pub enum Piece {
     /// The next bytes.
     Data(Bytes),
-    /// The end, as it should be. Without it the body fails: a reader that died must not look like one that is done.
+    /// The end of the input. A body that stops without it fails, so a crashed reader is not mistaken for a
+    /// finished one.
     End,
 }
 
-/// How far the connection has taken a body.
+/// Tracks how the connection consumes a body, to detect a stalled server.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// Pieces and ends handed over.
+    /// Number of pieces consumed, including the end marker.
     steps: AtomicU64,
-    /// The connection has taken all and wants more: whoever reads the local side is slow, not the server.
+    /// The connection is waiting for the local reader, so any delay is not the server's fault.
     wanting: AtomicBool,
 }
 
 impl Pace {
-    /// Returns when the connection has taken nothing for `limit`, up to twice as long, although there was something to
-    /// take, or has said nothing for so long since it took the end.
+    /// Resolves when the connection has consumed nothing for `limit` and is not waiting for the reader. This
+    /// includes waiting for the response after the end. Detection can take up to twice `limit`.
     pub(super) async fn stalled(&self, limit: Duration) {
         loop {
             let before = self.steps.load(Ordering::Relaxed);
@@ -46,7 +47,7 @@ impl Pace {
     }
 }
 
-/// A body that arrives piece by piece.
+/// A request body whose pieces arrive through a channel.
 pub struct PieceBody {
     pace: Arc<Pace>,
     pieces: mpsc::Receiver<io::Result<Piece>>,
@@ -55,17 +56,17 @@ pub struct PieceBody {
 }
 
 impl PieceBody {
-    /// Bytes that are still to come, where that is known.
+    /// Number of bytes remaining, if the length is known.
     pub fn left(&self) -> Option<u64> {
         self.left
     }
 
-    /// A body of `length` bytes, or of as many as come.
+    /// Creates a body of exactly `length` bytes, or of unknown length if `None`.
     pub fn new(pieces: mpsc::Receiver<io::Result<Piece>>, length: Option<u64>) -> Self {
         Self { pace: Arc::default(), pieces, left: length, ended: false }
     }
 
-    /// How far it has come, to be looked at while it is sent.
+    /// Returns a handle for monitoring the body while it is sent.
     pub(super) fn pace(&self) -> Arc<Pace> {
         self.pace.clone()
     }
@@ -137,10 +138,10 @@ mod tests {
         let (tx, rx) = mpsc::channel(8);
         let mut body = PieceBody::new(rx, None);
         let pace = body.pace();
-        // The connection waits for the reader: for ever, if need be.
+        // Waiting for the reader never counts as a stall.
         assert!(futures::poll!(body.frame()).is_pending());
         assert!(tokio::time::timeout(limit * 20, pace.stalled(limit)).await.is_err());
-        // There is something to take, and the connection does not come for it.
+        // Data is available, but the connection stops consuming it.
         tx.send(data("ab")).await.unwrap();
         tx.send(data("cd")).await.unwrap();
         body.frame().await.unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! What changed in a tree.
+//! Reads the change feed.
 
 use http::Method;
 use serde::Deserialize;
@@ -9,31 +9,31 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::RemotePath;
 
-/// A change as the server tells it, with all that a later one may say of it.
+/// One change, kept as raw JSON to preserve fields that newer servers add.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Change(pub Map<String, Value>);
 
 impl Change {
-    /// The text of a field; empty where there is none.
+    /// Returns a string field, or an empty string if it is missing.
     pub fn text(&self, field: &str) -> &str {
         self.0.get(field).and_then(Value::as_str).unwrap_or_default()
     }
 }
 
-/// A page of changes.
+/// One page of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Changes {
-    /// In the order in which they took effect.
+    /// The changes, in commit order.
     pub changes: Vec<Change>,
-    /// Where to go on.
+    /// Cursor for the next request.
     pub next: String,
 }
 
 impl Client {
-    /// What changed after a cursor, asked once. Whoever has seen all waits for the next change, up to `wait_s` seconds.
+    /// Returns the changes after the cursor `after`, waiting up to `wait_s` seconds if there are none.
     ///
     /// # Errors
-    /// What the server or the connection says; [`ApiError::is_transient`] tells whether to go on.
+    /// Does not retry. Use [`ApiError::is_transient`] to decide whether to call again.
     pub async fn changes(
         &self,
         prefix: &RemotePath,

@@ -1,5 +1,5 @@
-//! Requests with their retries. Every method may be repeated safely: reads change nothing, and writes carry an
-//! `Idempotency-Key` that stays the same over the tries, so that a write whose answer was lost acts once.
+//! Sends requests and retries transient failures. Retries are safe because reads change nothing, and writes
+//! carry the same `Idempotency-Key` on every attempt, so they apply once even if a response is lost.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -28,16 +28,16 @@ use super::servers::Servers;
 use crate::config::{Target, is_here, is_plain};
 use crate::remote::RemotePath;
 
-/// Bytes of an error body that are looked at.
+/// Maximum size of an error response body.
 pub const ERROR_BYTES_MAX: usize = 64 << 10;
-/// Bytes of a JSON answer: a page of 10,000 entries with the longest paths and attributes.
+/// Maximum size of a JSON response. Fits a page of 10,000 entries with the longest paths and attributes.
 const JSON_BYTES_MAX: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Answers without a stream come within this time; a recursive delete works through a batch.
+/// Timeout for non-streaming responses. Allows for one batch of a recursive delete.
 const SMALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// A whole body on its way may take as long as at this rate: what is slower, the server gives up itself.
+/// The timeout for sending an in-memory body assumes this rate. The server itself rejects slower uploads.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
-/// How long sent bytes may stay unacknowledged before the connection counts as lost.
+/// How long sent data may stay unacknowledged before the connection is considered lost.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRIES: RetryPolicy = RetryPolicy {
     attempts_max: 6,
@@ -49,12 +49,14 @@ const META_PREFIX: &str = "x-haystore-meta-";
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TYPE: &str = "x-haystore-type";
 const LINK: &str = "x-haystore-link";
-/// Asks for the tag that bytes have in chunks of 8 MiB, where the server keeps them in others …
+/// Request header that asks for the body's ETag in 8 MiB chunks, in case the server chunks it differently.
 const WANT_SENT_TAG: &str = "x-haystore-want-sent-etag";
-/// … and says it.
+/// Response header with that ETag.
 const SENT_TAG: &str = "x-haystore-sent-etag";
 
-/// A connection pool to one server, or to several that do the same, as one principal. Cheap to clone.
+/// A connection pool to one or more equivalent gateways, authenticated as one principal. Cheap to clone.
+///
+/// Methods retry transient failures unless their documentation says otherwise.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -66,24 +68,25 @@ struct Inner {
     target: Target,
     servers: Arc<Servers>,
     random: SharedRandom,
-    /// How long a server that has a request may say nothing, and take nothing of a body that is there.
+    /// How long a server may neither respond nor accept body data before the request fails.
     patience: Duration,
-    /// What limits all transfers together.
+    /// Rate limit shared by all transfers.
     bandwidth: Option<Arc<Bandwidth>>,
 }
 
-/// The bytes of a PUT.
+/// The body of a PUT.
 pub enum PutBody {
-    /// In memory: may be sent again.
+    /// An in-memory body, which can be sent again.
     Whole(Bytes),
-    /// As they come: the one who fills it decides whether there is another try.
+    /// A streamed body. Only its producer can retry.
     Pieces(PieceBody),
 }
 
-/// What a PUT left behind.
+/// The result of storing a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
-    /// The content hash that the server computed of the bytes in the chunks that they were sent in. The file may have others, and another ETag.
+    /// The server's content hash of the bytes, in the chunks that the client used. The stored file may be
+    /// chunked differently and have another ETag.
     pub etag: Option<ContentHash>,
 }
 
@@ -94,15 +97,15 @@ impl Stored {
 }
 
 impl Client {
-    /// A client of `target`. Opens no connection yet.
+    /// Creates a client for `target` without connecting.
     ///
     /// # Errors
-    /// When the TLS set-up of the machine is unusable.
+    /// Fails if the machine's TLS configuration is unusable.
     pub fn new(target: Target, random: SharedRandom) -> Result<Self, ApiError> {
-        // ring is the one provider; that it is installed already is fine.
+        // ring is the only provider, so it does not matter if it is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let http = match connecting(&target).build() {
-            // A machine without certificates has no use for them where nothing is encrypted.
+            // Plain HTTP must work on a machine without CA certificates.
             Err(_) if target.servers.iter().all(|server| is_plain(server)) => {
                 connecting(&target).tls_certs_only([]).build()
             }
@@ -118,33 +121,33 @@ impl Client {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The same, whose files come and go no faster than this.
+    /// Applies a rate limit to this client's uploads and downloads.
     pub fn limited(self, bandwidth: Option<Arc<Bandwidth>>) -> Self {
         Self { inner: Arc::new(Inner { bandwidth, ..self.inner.as_ref().clone() }) }
     }
 
-    /// The same with less patience.
+    /// Overrides the timeout for an unresponsive server.
     #[cfg(any(test, feature = "testing"))]
     pub fn with_patience(self, patience: Duration) -> Self {
         Self { inner: Arc::new(Inner { patience, ..self.inner.as_ref().clone() }) }
     }
 
-    /// The address of the server that is asked.
+    /// The URL of the gateway currently in use.
     pub fn server(&self) -> &str {
         self.inner.servers.current()
     }
 
-    /// Whom it talks to, and as whom.
+    /// The configured servers and token.
     pub fn target(&self) -> &Target {
         &self.inner.target
     }
 
-    /// Randomness for names and keys.
+    /// The random source for generating ids and idempotency keys.
     pub fn random(&self) -> &SharedRandom {
         &self.inner.random
     }
 
-    /// A request with the token on it.
+    /// Builds a request with the bearer token.
     pub(super) fn request(&self, method: Method, route: &str) -> RequestBuilder {
         let token = format!("Bearer {}", self.inner.target.token.reveal());
         let mut value = http::HeaderValue::try_from(token).unwrap_or(http::HeaderValue::from_static(""));
@@ -152,7 +155,7 @@ impl Client {
         self.inner.http.request(method, format!("{}{route}", self.server())).header(AUTHORIZATION, value)
     }
 
-    /// Sends, and turns an error status into an error.
+    /// Sends a request once and converts an error status into an `ApiError`.
     pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response, ApiError> {
         let (request, asked) = self.asked(request)?;
         let response = request.send().await.map_err(|error| self.lost(&asked, &error))?;
@@ -160,7 +163,7 @@ impl Client {
         if status.is_success() {
             return Ok(response);
         }
-        // 502 and 504 are what a proxy says of a server that is gone.
+        // Fail over on these statuses. A proxy returns 502 or 504 when the server behind it is down.
         if matches!(status.as_u16(), 502..=504) {
             self.inner.servers.leave(&asked);
         }
@@ -168,12 +171,12 @@ impl Client {
         Err(ApiError::from_body(status.as_u16(), &body))
     }
 
-    /// Sends, and waits for the head of the answer only so long: the rest of it may be a large file.
+    /// Sends a request with a timeout on the response headers only, since the body may be a large file.
     pub(super) async fn send_soon(&self, request: RequestBuilder) -> Result<Response, ApiError> {
         self.send_within(self.inner.patience, request).await
     }
 
-    /// Sends what keeps the server busy for so long before it answers.
+    /// Sends a request, extending the timeout by the expected processing time `busy`.
     pub(super) async fn send_and_wait(
         &self,
         request: RequestBuilder,
@@ -182,7 +185,7 @@ impl Client {
         self.send_within(self.inner.patience + busy, request).await
     }
 
-    /// Sends a body that is in memory, which may take its time.
+    /// Sends an in-memory body, extending the timeout in proportion to its size.
     pub(super) async fn send_whole(
         &self,
         request: RequestBuilder,
@@ -198,7 +201,7 @@ impl Client {
         self.send_within(self.inner.patience + sending, request.body(body)).await
     }
 
-    /// Bytes of a file have come: the next ones wait as long as they have to.
+    /// Accounts for downloaded bytes, sleeping as the rate limit requires.
     pub(super) async fn has_come(&self, bytes: usize) {
         if let Some(bandwidth) = &self.inner.bandwidth {
             bandwidth.take(bytes).await;
@@ -211,7 +214,8 @@ impl Client {
         sent.unwrap_or_else(|_| Err(self.silent(&asked)))
     }
 
-    /// A request, and whom it asks. By the time that it fails, others may have moved on to the next server, which is not to blame.
+    /// Returns the request together with its URL, so that a failure is attributed to the right server. Other
+    /// requests may have failed over by then.
     fn asked(&self, request: RequestBuilder) -> Result<(RequestBuilder, Url), ApiError> {
         let (http, request) = request.build_split();
         let request = request.map_err(|error| ApiError::Connection {
@@ -227,13 +231,13 @@ impl Client {
         self.broken(asked, "it does not answer".into())
     }
 
-    /// The server that was asked can't be relied on: the next one is asked from now on.
+    /// Fails over from the server at `asked` and returns a connection error with `cause`.
     pub(super) fn broken(&self, asked: &Url, cause: String) -> ApiError {
         self.inner.servers.leave(asked);
         ApiError::Connection { server: asked.origin().ascii_serialization(), cause, reached: true }
     }
 
-    /// The same where the connection to it broke, or there was none.
+    /// Like `broken`, for a connection that broke or could not be established.
     pub(super) fn lost(&self, asked: &Url, error: &reqwest::Error) -> ApiError {
         self.inner.servers.leave(asked);
         let server = asked.origin().ascii_serialization();
@@ -254,7 +258,7 @@ impl Client {
         Ok(body)
     }
 
-    /// Runs `once` until it succeeds, fails for good, or the tries are used up.
+    /// Calls `once` until it succeeds, fails permanently or runs out of attempts.
     pub async fn with_retries<T, F>(&self, mut once: impl FnMut() -> F) -> Result<T, ApiError>
     where
         F: Future<Output = Result<T, ApiError>>,
@@ -272,7 +276,7 @@ impl Client {
         }
     }
 
-    /// Waits before try number `attempt`; says whether there is to be one.
+    /// Backs off before retry number `attempt`. Returns `false` if the request should not be retried.
     pub async fn pause(&self, error: &ApiError, attempt: u32) -> bool {
         if !error.is_transient() {
             return false;
@@ -286,7 +290,7 @@ impl Client {
         }
     }
 
-    /// A new key under which a write acts once.
+    /// Generates a random idempotency key.
     pub fn idempotency_key(&self) -> String {
         format!("{:032x}", self.inner.random.u128())
     }
@@ -310,7 +314,7 @@ impl Client {
             .map_err(|error| ApiError::Answer { what: route.to_owned(), cause: error.to_string() })
     }
 
-    /// An answer that is no text.
+    /// Fetches a binary response.
     pub(super) async fn bytes(&self, route: &str) -> Result<Vec<u8>, ApiError> {
         self.with_retries(|| async {
             let response = self.send(self.request(Method::GET, route).timeout(SMALL_TIMEOUT)).await?;
@@ -319,7 +323,7 @@ impl Client {
         .await
     }
 
-    /// Sends a change, which acts once however often it has to be sent.
+    /// Sends a write request with an idempotency key, so that it applies once despite retries.
     pub(super) async fn change(
         &self,
         method: Method,
@@ -329,7 +333,7 @@ impl Client {
         self.change_and_wait(method, route, body, Duration::ZERO).await
     }
 
-    /// The same for one that keeps the server busy for so long before it answers.
+    /// Like `change`, extending the timeout by the expected processing time `busy`.
     pub(super) async fn change_and_wait(
         &self,
         method: Method,
@@ -354,10 +358,10 @@ impl Client {
         .await
     }
 
-    /// One try of storing a file.
+    /// Makes one attempt to store a file. `key` is the idempotency key.
     ///
     /// # Errors
-    /// What the server or the connection says; [`ApiError::is_transient`] tells whether to try again.
+    /// Does not retry. Use [`ApiError::is_transient`] to decide whether to call again.
     pub async fn put_once(
         &self,
         path: &RemotePath,
@@ -372,7 +376,7 @@ impl Client {
         self.send_body(request, body).await
     }
 
-    /// One try of sending what a file is to hold.
+    /// Makes one attempt to send a file's contents.
     pub(super) async fn send_body(
         &self,
         mut request: RequestBuilder,
@@ -383,14 +387,14 @@ impl Client {
             PutBody::Pieces(pieces) => pieces.left() == Some(0),
         };
         if is_empty {
-            // An empty body goes without a length unless it is given one, and a server can't tell that from a
-            // forgotten one.
+            // An empty body would otherwise be sent without a length, which the server cannot distinguish
+            // from a missing one.
             request = request.header(CONTENT_LENGTH, "0");
         }
         let patience = self.inner.patience;
         let response = match body {
             PutBody::Whole(bytes) => self.send_whole(request, bytes).await?,
-            // No limit on the whole: as long as pieces go, it goes on.
+            // A stream has no overall timeout, only a limit on stalls.
             PutBody::Pieces(pieces) => {
                 let pace = pieces.pace();
                 let request = request.header(WANT_SENT_TAG, "?1");
@@ -408,19 +412,15 @@ impl Client {
         Ok(Stored::of(response.headers()))
     }
 
-    /// Makes a directory; one that is there is fine.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Creates a directory. Succeeds if it already exists.
     pub async fn make_directory(&self, path: &RemotePath) -> Result<(), ApiError> {
         self.put_directory(path, false).await
     }
 
-    /// Makes a directory that is not there yet.
+    /// Creates a directory that must not exist yet.
     ///
     /// # Errors
-    /// `is_directory` (or `not_directory`, for a file) where something is there, and what the server or the connection
-    /// says, after the retries.
+    /// Returns `is_directory` if the directory exists, or `not_directory` if a file has the path.
     pub async fn make_new_directory(&self, path: &RemotePath) -> Result<(), ApiError> {
         self.put_directory(path, true).await
     }
@@ -438,18 +438,15 @@ impl Client {
         .await
     }
 
-    /// Removes a file or directory, with all that is in it if `recursive`. Says how many entries went, where the
-    /// server tells.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Removes a file or directory, including its contents if `recursive`. Returns the number of removed
+    /// entries if the server reports it.
     pub async fn remove(&self, path: &RemotePath, recursive: bool) -> Result<Option<u64>, ApiError> {
         let key = self.idempotency_key();
         let route = routes::removal(path, recursive);
         let body = self
             .with_retries(|| async {
                 let request = self.request(Method::DELETE, &route).header(IDEMPOTENCY_KEY, &key);
-                // The answer to a recursive one comes when all is gone.
+                // The server responds to a recursive delete only after removing everything.
                 let patience = self.inner.patience * if recursive { 30 } else { 1 };
                 self.body(self.send(request.timeout(patience)).await?, ERROR_BYTES_MAX).await
             })
@@ -458,20 +455,14 @@ impl Client {
         Ok(answer.and_then(|answer| answer.get("removed")?.as_u64()))
     }
 
-    /// Gives a file or directory another name. Says whether something was there, and is gone.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Renames a file or directory. Returns whether an existing entry was replaced.
     pub async fn rename(&self, from: &RemotePath, to: &RemotePath, replace: bool) -> Result<bool, ApiError> {
         let wanted = serde_json::json!({ "from": from.as_str(), "to": to.as_str(), "replace": replace });
         let answer = self.change(Method::POST, routes::RENAME, Some(&wanted)).await?;
         Ok(answer.get("replaced").and_then(serde_json::Value::as_bool) == Some(true))
     }
 
-    /// What is at a path.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the metadata of a file or directory.
     pub async fn stat(&self, path: &RemotePath) -> Result<Stat, ApiError> {
         let route = routes::file(path);
         self.with_retries(|| async {
@@ -481,38 +472,26 @@ impl Client {
         .await
     }
 
-    /// Bytes and objects of the tenant.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the tenant's usage in bytes and objects.
     pub async fn usage(&self) -> Result<serde_json::Value, ApiError> {
         self.json(Method::GET, routes::USAGE).await
     }
 
-    /// Whether every role can do its work, asked once. An error says why not.
-    ///
-    /// # Errors
-    /// What the server or the connection says.
+    /// Checks that all roles are ready, without retrying. The error gives the reason if they are not.
     pub async fn ready(&self) -> Result<(), ApiError> {
         self.send(self.request(Method::GET, routes::READY).timeout(CONNECT_TIMEOUT)).await.map(drop)
     }
 
-    /// The figures of another process of the cluster, on its operations port.
-    ///
-    /// # Errors
-    /// What the connection says.
+    /// Fetches another cluster process's metrics from its operations port, without retrying.
     pub async fn metrics_at(&self, operations: SocketAddr) -> Result<String, ApiError> {
-        // Without the token: it is nothing to a port that asks for none.
+        // The operations port needs no token, so do not send it.
         let request = self.inner.http.get(format!("http://{operations}{}", routes::METRICS));
         let response = self.send(request.timeout(CONNECT_TIMEOUT)).await?;
         let body = self.body(response, JSON_BYTES_MAX).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// The figures of `/metrics`, asked once.
-    ///
-    /// # Errors
-    /// What the server or the connection says.
+    /// Fetches the gateway's `/metrics`, without retrying.
     pub async fn metrics(&self) -> Result<String, ApiError> {
         let response = self.send(self.request(Method::GET, routes::METRICS).timeout(SMALL_TIMEOUT)).await?;
         let body = self.body(response, JSON_BYTES_MAX).await?;
@@ -520,7 +499,7 @@ impl Client {
     }
 }
 
-/// How servers are reached.
+/// Configures the underlying HTTP client.
 fn connecting(target: &Target) -> reqwest::ClientBuilder {
     let builder = reqwest::Client::builder()
         .http1_only()
@@ -529,14 +508,14 @@ fn connecting(target: &Target) -> reqwest::ClientBuilder {
         .tcp_keepalive(Duration::from_secs(15))
         .tcp_user_timeout(TCP_USER_TIMEOUT)
         .pool_idle_timeout(Duration::from_secs(20))
-        // A redirect would carry the token to wherever it points.
+        // Following a redirect could leak the token.
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("hay/", env!("CARGO_PKG_VERSION")));
-    // The environment names proxies for what is outside.
+    // Proxy settings from the environment are not meant for loopback addresses.
     if target.servers.iter().all(|server| is_here(server)) { builder.no_proxy() } else { builder }
 }
 
-/// An error with its causes: reqwest's own text is "error sending request".
+/// Returns the root cause of an error, because reqwest's own message is only "error sending request".
 fn causes(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {
@@ -549,7 +528,7 @@ fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// The content hash in an `ETag`.
+/// Parses the content hash from the `ETag` header.
 pub(super) fn etag_of(headers: &HeaderMap) -> Option<ContentHash> {
     tag(headers, ETAG.as_str())
 }

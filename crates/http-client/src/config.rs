@@ -1,7 +1,7 @@
-//! From flags, environment and credentials file to a server and a token.
+//! Resolves the server and token from flags, the environment and the credentials file.
 //!
-//! A token from a file goes only to the server that the file names, unless the file was named too: a mistyped
-//! `--server` must not be handed somebody's token.
+//! A token from the default credentials file is sent only to the servers that the file names, so a mistyped
+//! `--server` cannot leak it. This does not apply to a file that was named explicitly.
 
 use std::fmt;
 use std::io::Read;
@@ -11,17 +11,17 @@ use std::path::{Path, PathBuf};
 use hay_common::address::is_loopback;
 use serde::Deserialize;
 
-/// Where the credentials of a server that was started in the current directory are.
+/// Path of the credentials file of a server started in the current directory.
 pub const DEFAULT_CREDENTIALS: &str = "data/credentials.toml";
-/// A credentials file is two lines.
+/// Size limit for a credentials file, which has two lines.
 const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
 
-/// A bearer token. Shown nowhere.
+/// A bearer token. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 
 impl Token {
-    /// A token, without the white space around it.
+    /// Creates a token, trimming surrounding whitespace.
     pub fn new(text: &str) -> Self {
         Self(text.trim().to_owned())
     }
@@ -41,66 +41,66 @@ impl fmt::Debug for Token {
 /// Why there is no usable server and token.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// Neither flags nor environment nor a file.
+    /// No flag, environment variable or credentials file was found.
     #[error(
         "no server and token: set HAY_SERVER and HAY_TOKEN, or name the file that `hay server --dir DIR` wrote, \
          as in --credentials DIR/credentials.toml (looked for ./{DEFAULT_CREDENTIALS})"
     )]
     Nothing,
-    /// A server but no token for it.
+    /// The requested server is not the one in the default credentials file.
     #[error(
         "no token for {server}: set HAY_TOKEN, or name its credentials file with --credentials \
          (the token of ./{DEFAULT_CREDENTIALS} is for {file_server} and goes nowhere else)"
     )]
     OtherServer {
-        /// The one that was asked for.
+        /// The requested server.
         server: String,
-        /// The one that the file names.
+        /// The server in the credentials file.
         file_server: String,
     },
-    /// A server but no token.
+    /// A server was given without a token.
     #[error("no token for {0}: set HAY_TOKEN, or name its credentials file with --credentials")]
     NoToken(String),
-    /// A file that was named does not exist.
+    /// The specified credentials file does not exist.
     #[error("the credentials file {} does not exist; `hay server --dir DIR` writes DIR/credentials.toml", .0.display())]
     Missing(PathBuf),
-    /// Others can read the file.
+    /// The credentials file is accessible to other users.
     #[error(
         "the credentials file {} can be read by others (mode {mode:04o}): run `chmod 600 {}`", .path.display(), .path.display()
     )]
     Exposed {
-        /// Which file.
+        /// The credentials file.
         path: PathBuf,
         /// Its permission bits.
         mode: u32,
     },
-    /// It can't be read.
+    /// The credentials file cannot be read.
     #[error("the credentials file {} can't be read: {source}", .path.display())]
     Unreadable {
-        /// Which file.
+        /// The credentials file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// It is not what it should be. The parser's own message quotes the file, and is left out for that.
+    /// The credentials file is malformed. The parser's message is omitted because it could quote the token.
     #[error("the credentials file {} needs two lines, server = \"http://…\" and token = \"…\"", .0.display())]
     Malformed(PathBuf),
-    /// Not a usable address.
+    /// The server address is not a valid HTTP or HTTPS base URL.
     #[error("{0:?} is not a server's address: write http://HOST:PORT or https://HOST:PORT")]
     BadServer(String),
-    /// Not a usable token.
+    /// The token is empty or contains invalid characters.
     #[error("the token holds characters that no token has")]
     BadToken,
 }
 
 impl ConfigError {
-    /// Whether waiting for a server's first start can mend it.
+    /// Whether the error may clear once a server completes its first start.
     pub fn may_appear(&self) -> bool {
         matches!(self, Self::Nothing | Self::Missing(_) | Self::Malformed(_))
     }
 }
 
-/// What the command line and the environment say.
+/// Connection settings from the command line and the environment.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// `--server` or `HAY_SERVER`.
@@ -111,10 +111,10 @@ pub struct Sources {
     pub credentials: Option<PathBuf>,
 }
 
-/// Whom to talk to, and as whom.
+/// The servers to connect to and the token to use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// `http://HOST:PORT`, without a slash at the end: one, or several that do the same.
+    /// URLs of one or more equivalent gateways, as `http://HOST:PORT` without a trailing slash.
     pub servers: Vec<String>,
     /// The bearer token.
     pub token: Token,
@@ -128,10 +128,7 @@ struct CredentialsFile {
     token: String,
 }
 
-/// Decides on server and token. `directory` is where the default file is looked for.
-///
-/// # Errors
-/// Names what is missing or unusable, and the way out.
+/// Resolves the servers and token. The default credentials file is relative to `directory`.
 pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigError> {
     if let (Some(server), Some(token)) = (&sources.server, &sources.token) {
         return target(server, token.clone(), None);
@@ -157,7 +154,7 @@ pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigErro
     }
 }
 
-/// The addresses of a list with commas.
+/// Splits a comma-separated list of addresses.
 fn addresses(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(|address| address.trim().trim_end_matches('/'))
 }
@@ -189,7 +186,7 @@ fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {
         _ => ConfigError::Unreadable { path: path.to_owned(), source },
     };
     let file = std::fs::File::open(path).map_err(unreadable)?;
-    // The open file is asked, not the path: nobody can swap it in between.
+    // Check the open file rather than the path, which could be replaced in between.
     let mode = file.metadata().map_err(unreadable)?.mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(ConfigError::Exposed { path: path.to_owned(), mode });
@@ -199,17 +196,17 @@ fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {
     toml::from_str(&text).map_err(|_| ConfigError::Malformed(path.to_owned()))
 }
 
-/// Whether a server is on this machine.
+/// Whether a server has a loopback address.
 pub fn is_here(server: &str) -> bool {
     reqwest::Url::parse(server).is_ok_and(|url| url.host_str().is_some_and(is_loopback))
 }
 
-/// Whether what is sent to a server is in the clear.
+/// Whether a server uses unencrypted HTTP.
 pub fn is_plain(server: &str) -> bool {
     reqwest::Url::parse(server).is_ok_and(|url| url.scheme() == "http")
 }
 
-/// Whether a token would cross a network in the clear.
+/// Whether a token sent to this server would cross a network unencrypted.
 pub fn is_exposed(server: &str) -> bool {
     is_plain(server) && !is_here(server)
 }

@@ -1,4 +1,4 @@
-//! Files that the server makes of others, and of what it has.
+//! Server-side copy, append and concatenation.
 
 use std::time::Duration;
 
@@ -13,14 +13,11 @@ use super::routes;
 use crate::remote::RemotePath;
 
 const SOURCE: &str = "x-haystore-copy-source";
-/// What the server reads before it answers may take as long as at this rate.
+/// Timeouts assume that the server reads source data at least this fast.
 pub(super) const READ_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 
 impl Client {
-    /// Copies a file of so many bytes, or replaces one.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Copies a file on the server, replacing any file at `to`. The file's size, `bytes`, sets the timeout.
     pub async fn copy(&self, from: &RemotePath, to: &RemotePath, bytes: u64) -> Result<Stored, ApiError> {
         let (key, source) = (self.idempotency_key(), format!("/{}", from.encoded()));
         let (route, reading) = (routes::file(to), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
@@ -32,7 +29,7 @@ impl Client {
         .await
     }
 
-    /// One try of appending to a file, which is made where it is not there.
+    /// Makes one attempt to append to a file, creating it if it does not exist.
     ///
     /// # Errors
     /// As [`Client::put_once`].
@@ -46,10 +43,8 @@ impl Client {
         self.send_body(request, body).await
     }
 
-    /// Makes one file of several, which have so many bytes together. Gives its entry.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Concatenates files on the server and returns the new entry. Their total size, `bytes`, sets the
+    /// timeout.
     pub async fn concat(
         &self,
         to: &RemotePath,

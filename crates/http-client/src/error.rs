@@ -1,52 +1,52 @@
-//! What can come back instead of an answer.
+//! The error type of API requests.
 
 use hay_common::error::{ErrorCode, Remedy};
 use serde::Deserialize;
 
-/// A request that did not do what it was for.
+/// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
-    /// No connection, or it broke before the answer was whole. Whether the request acted is not known.
+    /// The connection failed or broke before the response was complete. The request may have taken effect.
     #[error("{server} can't be reached: {cause}")]
     Connection {
         /// The server's address.
         server: String,
-        /// What the connection said.
+        /// The transport error.
         cause: String,
-        /// Whether there was one. Without it the request can't have acted.
+        /// Whether a connection was established. If not, the request had no effect.
         reached: bool,
     },
-    /// The server answered with an error.
+    /// The server returned an error.
     #[error("{message}")]
     Refused {
         /// The HTTP status.
         status: u16,
-        /// The error code, where the body has one that this build knows.
+        /// The error code, if the body has one that this build knows.
         code: Option<ErrorCode>,
-        /// What the server says.
+        /// The server's error message.
         message: String,
     },
-    /// An answer that is none of the interface.
+    /// The response does not conform to the API.
     #[error("unexpected answer to {what}: {cause}")]
     Answer {
-        /// Which request.
+        /// The request.
         what: String,
-        /// What was odd.
+        /// The problem with the response.
         cause: String,
     },
     /// The file was replaced while it was being read.
     #[error("{what} was changed on the server while it was being read")]
     Changed {
-        /// Which file.
+        /// The file's path.
         what: String,
     },
-    /// Bytes that may have been appended, and would be so twice if they were sent again.
+    /// An append may or may not have taken effect, and retrying could apply it twice.
     #[error("whether it was appended is not known: look at the file ({cause})")]
     Unsure {
-        /// Why there was no answer.
+        /// Why no response arrived.
         cause: String,
     },
-    /// Whoever took the bytes takes no more.
+    /// The consumer of a download stopped accepting data.
     #[error("cancelled")]
     Cancelled,
 }
@@ -62,7 +62,7 @@ struct ErrorFields {
     message: String,
 }
 
-/// What `/readyz` says: which role can't do its work, and why.
+/// The response of `/readyz`: each role that is not ready, with the reason.
 #[derive(Deserialize)]
 struct Readiness {
     not_ready: Vec<(String, String)>,
@@ -76,13 +76,13 @@ fn not_ready(body: &[u8]) -> Option<String> {
 }
 
 impl ApiError {
-    /// The error that a status and a body of at most [`super::client::ERROR_BYTES_MAX`] bytes say.
+    /// Builds an error from an HTTP status and a body of at most [`super::client::ERROR_BYTES_MAX`] bytes.
     pub fn from_body(status: u16, body: &[u8]) -> Self {
         match serde_json::from_slice::<ErrorBody>(body) {
             Ok(ErrorBody { error }) => {
                 Self::Refused { status, code: ErrorCode::parse(&error.code), message: error.message }
             }
-            // HEAD has no body; proxies have bodies of their own.
+            // HEAD responses have no body, and proxies use their own formats.
             Err(_) => {
                 let code = match status {
                     401 => Some(ErrorCode::Unauthenticated),
@@ -104,7 +104,7 @@ impl ApiError {
         }
     }
 
-    /// The code of a refusal.
+    /// The server's error code, if any.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { code, .. } => *code,
@@ -112,12 +112,13 @@ impl ApiError {
         }
     }
 
-    /// Whether the request may have acted all the same. A proxy says 502 or 504 of a server that died over it.
+    /// Whether the request may have taken effect despite the error. A proxy returns 502 or 504 if the server
+    /// died while processing it.
     pub fn may_have_acted(&self) -> bool {
         matches!(self, Self::Connection { reached: true, .. } | Self::Refused { status: 502 | 504, .. })
     }
 
-    /// Whether the same request may go through a little later. A full disk is not mended by asking again.
+    /// Whether a retry may succeed. A full disk does not count as transient.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Connection { .. } => true,

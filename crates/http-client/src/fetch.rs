@@ -1,5 +1,5 @@
-//! Reading a file, or a part of one, over lost connections: what came is kept, and the rest is asked for by range, on the
-//! condition that the file is still the same.
+//! Downloads files and ranges. After a lost connection, the download resumes with a range request that is
+//! conditional on the file's ETag.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,43 +18,43 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::RemotePath;
 
-/// Pieces between the connection and whoever takes them; a piece is what one read of the socket gave.
+/// Capacity of the channel between the connection and the consumer. A piece is the result of one socket read.
 pub const PIECES_IN_FLIGHT: usize = 16;
-/// A stream that brings nothing for this long is lost.
+/// A stream that delivers nothing for this long is considered broken.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(60);
-/// How many chunks a file has, where these are several.
+/// Response header with the number of chunks, present if there are several.
 const CHUNKS: &str = "x-haystore-chunks";
 
-/// A file that came whole, as far as its length goes. Whether the bytes are right is for the taker to verify.
+/// A download that delivered the full length. The consumer must verify the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fetched {
-    /// What the bytes must hash to.
+    /// The expected content hash.
     pub etag: ContentHash,
-    /// How many they were.
+    /// Size in bytes.
     pub size: u64,
 }
 
-/// What comes of a file, in this order.
+/// A message from a download. `Cut`, if sent, precedes all `Bytes`.
 #[derive(Debug)]
 pub enum Coming {
-    /// Bytes of each of its chunks, where these are several: its content hash is made of them.
+    /// The chunk sizes of a multi-chunk file, needed to compute its content hash.
     Cut(Vec<u32>),
-    /// Its next bytes.
+    /// The next bytes of the file.
     Bytes(Bytes),
 }
 
 struct Progress {
     etag: Option<ContentHash>,
-    /// Where what is wanted ends, once that is known.
+    /// End offset of the requested data, once known.
     end: Option<u64>,
-    /// Where the next byte stands in the file.
+    /// File offset of the next byte.
     at: u64,
-    /// Whether a part is wanted, and not all.
+    /// Whether a range was requested rather than the whole file.
     is_part: bool,
 }
 
 impl Progress {
-    /// The range that is still to come, where that is not the whole file.
+    /// The `Range` header for the remaining bytes, or `None` for the whole file.
     fn range(&self) -> Option<String> {
         match (self.is_part, self.end) {
             (true, Some(end)) => Some(format!("bytes={}-{}", self.at, end.saturating_sub(1))),
@@ -64,19 +64,19 @@ impl Progress {
 }
 
 impl Client {
-    /// Sends a file into `pieces`.
+    /// Downloads a file into `pieces`.
     ///
     /// # Errors
-    /// What the server or the connection says, after the retries; `Changed` where the file was replaced between
-    /// two tries; `Cancelled` where the receiver is gone.
+    /// Returns `Changed` if the file was replaced between attempts, and `Cancelled` if the receiver was
+    /// dropped.
     pub async fn fetch(&self, path: &RemotePath, pieces: &mpsc::Sender<Coming>) -> Result<Fetched, ApiError> {
         self.fetch_all(path, pieces, Progress { etag: None, end: None, at: 0, is_part: false }).await
     }
 
-    /// Sends a part, not empty, of a file that has this content hash.
+    /// Downloads a non-empty range of a file whose content hash is `etag`.
     ///
     /// # Errors
-    /// As [`Client::fetch`]; `Changed` also where it has another one from the beginning.
+    /// As [`Client::fetch`]. Also returns `Changed` if the hash does not match on the first attempt.
     pub async fn fetch_part(
         &self,
         path: &RemotePath,
@@ -87,10 +87,10 @@ impl Client {
         self.fetch_all(path, pieces, wanted).await.map(drop)
     }
 
-    /// Hands out the chunks of a file that has this content hash.
+    /// Calls `take` for each chunk of a file whose content hash is `etag`.
     ///
     /// # Errors
-    /// What the server or the connection says, after the retries; `Changed` where it has another one by now.
+    /// Returns `Changed` if the file now has a different hash.
     pub async fn chunks(
         &self,
         path: &RemotePath,
@@ -108,7 +108,7 @@ impl Client {
         }
     }
 
-    /// A page of the same.
+    /// Returns one page of the chunks of a file whose content hash is `etag`.
     ///
     /// # Errors
     /// As [`Client::chunks`].
@@ -136,14 +136,14 @@ impl Client {
             let before = progress.at;
             let error = match self.fetch_rest(path, pieces, &mut progress).await {
                 Ok(fetched) => return Ok(fetched),
-                // Nothing of the one before was given away: the new one is as good.
+                // Nothing from the old version has been delivered yet, so start over with the new one.
                 Err(ApiError::Changed { .. }) if progress.etag.is_none() && attempt == 0 => {
                     attempt = 1;
                     continue;
                 }
                 Err(error) => error,
             };
-            // Tries that bring the file forward don't use the allowance up.
+            // An attempt that made progress resets the retry count.
             attempt = if progress.at > before { 1 } else { attempt + 1 };
             if !self.pause(&error, attempt).await {
                 return Err(error);
@@ -193,7 +193,7 @@ impl Client {
             self.has_come(piece.len()).await;
             pieces.send(Coming::Bytes(piece)).await.map_err(|_| ApiError::Cancelled)?;
         }
-        // Reads the end of the body, so that the connection can be used again.
+        // Read to the end of the body, so that the connection can be reused.
         let _ = response.chunk().await;
         Ok(Fetched { etag, size: end })
     }
@@ -203,7 +203,7 @@ fn odd(path: &RemotePath, cause: &str) -> ApiError {
     ApiError::Answer { what: format!("GET {}", path.shown()), cause: cause.to_owned() }
 }
 
-/// The content hash of the file, and where what comes ends in it.
+/// Validates the response headers. Returns the file's content hash and the offset at which the body ends.
 fn check_head(
     path: &RemotePath,
     response: &Response,

@@ -1,4 +1,4 @@
-//! What is in a directory, page by page.
+//! Paginated directory listings.
 
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use http::Method;
@@ -10,10 +10,7 @@ use super::routes;
 use crate::remote::RemotePath;
 
 impl Client {
-    /// One page of a listing.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns one page of a directory listing.
     pub async fn list(
         &self,
         directory: &RemotePath,
@@ -23,10 +20,7 @@ impl Client {
         self.list_prefixed(directory, "", recursive, after).await
     }
 
-    /// The same of what has a name in the directory that begins with `prefix`.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns one page of a listing, restricted to names in `directory` that start with `prefix`.
     pub async fn list_prefixed(
         &self,
         directory: &RemotePath,

@@ -8,14 +8,14 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::encode_query;
 
-/// Some of a tenant's people.
+/// Selects which principals of a tenant to list.
 #[derive(Debug, Clone, Copy)]
 pub enum People<'p> {
     /// All users.
     Users,
     /// All groups.
     Groups,
-    /// Who is in a group itself.
+    /// The direct members of the named group.
     MembersOf(&'p str),
 }
 
@@ -24,10 +24,7 @@ fn of(route: &str, tenant: &str) -> String {
 }
 
 impl Client {
-    /// A page of users, groups or members, after `next` of the page before.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns a page of users, groups or members. `after` is the previous page's `next`.
     pub async fn people(&self, which: People<'_>, tenant: &str, after: &str) -> Result<Value, ApiError> {
         let route = match which {
             People::Users => routes::USERS.to_owned(),
@@ -37,36 +34,24 @@ impl Client {
         self.json(Method::GET, &format!("{}&after={}", of(&route, tenant), encode_query(after))).await
     }
 
-    /// Makes a user.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Creates a user.
     pub async fn create_user(&self, tenant: &str, name: &str, role: &str) -> Result<Value, ApiError> {
         let wanted = json!({ "tenant": tenant, "name": name, "role": role });
         self.change(Method::POST, routes::USERS, Some(&wanted)).await
     }
 
-    /// Says what a user is to the tenant.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Sets a user's role.
     pub async fn set_role(&self, tenant: &str, name: &str, role: &str) -> Result<(), ApiError> {
         let route = of(&routes::user(name), tenant);
         self.change(Method::PUT, &route, Some(&json!({ "role": role }))).await.map(drop)
     }
 
-    /// What issuers of tokens call a user.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Lists a user's OpenID Connect identities.
     pub async fn identities(&self, tenant: &str, user: &str) -> Result<Value, ApiError> {
         self.json(Method::GET, &of(&routes::identities(user), tenant)).await
     }
 
-    /// Says what an issuer of tokens calls a user.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Maps an OpenID Connect identity to a user.
     pub async fn add_identity(
         &self,
         (tenant, user): (&str, &str),
@@ -76,10 +61,7 @@ impl Client {
         self.change(Method::POST, &of(&routes::identities(user), tenant), Some(&wanted)).await
     }
 
-    /// Takes that back.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Removes an OpenID Connect identity from a user.
     pub async fn remove_identity(
         &self,
         (tenant, user): (&str, &str),
@@ -90,44 +72,29 @@ impl Client {
         self.change(Method::DELETE, &route, None).await.map(drop)
     }
 
-    /// Makes a group.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Creates a group.
     pub async fn create_group(&self, tenant: &str, name: &str) -> Result<Value, ApiError> {
         let wanted = json!({ "tenant": tenant, "name": name });
         self.change(Method::POST, routes::GROUPS, Some(&wanted)).await
     }
 
-    /// Removes a user with all his keys.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Deletes a user and revokes the user's keys.
     pub async fn delete_user(&self, tenant: &str, name: &str) -> Result<(), ApiError> {
         self.change(Method::DELETE, &of(&routes::user(name), tenant), None).await.map(drop)
     }
 
-    /// Removes a group.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Deletes a group.
     pub async fn delete_group(&self, tenant: &str, name: &str) -> Result<(), ApiError> {
         self.change(Method::DELETE, &of(&routes::group(name), tenant), None).await.map(drop)
     }
 
-    /// Puts somebody into a group.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Adds a member, `user:NAME` or `group:NAME`, to a group.
     pub async fn add_member(&self, tenant: &str, group: &str, member: &str) -> Result<(), ApiError> {
         let route = of(&routes::members_of(group), tenant);
         self.change(Method::POST, &route, Some(&json!({ "member": member }))).await.map(drop)
     }
 
-    /// Takes somebody out of a group.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Removes a member from a group.
     pub async fn remove_member(&self, tenant: &str, group: &str, member: &str) -> Result<(), ApiError> {
         let route = format!("{}&member={}", of(&routes::members_of(group), tenant), encode_query(member));
         self.change(Method::DELETE, &route, None).await.map(drop)

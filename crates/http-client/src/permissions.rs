@@ -1,4 +1,4 @@
-//! What others may do in a tree.
+//! Grants, revokes and checks permissions.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -8,12 +8,12 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::{RemotePath, encode_query};
 
-/// Whom something is granted to: a tenant or `everybody`, and one key of a tenant.
+/// The recipient of a grant.
 #[derive(Debug, Clone, Copy)]
 pub struct Whom<'w> {
-    /// The tenant, or everybody.
+    /// A tenant, `user:NAME`, `group:NAME` or `everybody`.
     pub to: &'w str,
-    /// The id of a key.
+    /// The id of a single key, user or group of that tenant.
     pub key: Option<&'w str>,
 }
 
@@ -29,10 +29,7 @@ fn slashed(path: &RemotePath) -> String {
 }
 
 impl Client {
-    /// Grants a permission.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Grants a permission on a path.
     pub async fn grant(
         &self,
         path: &RemotePath,
@@ -50,10 +47,7 @@ impl Client {
         self.change(Method::POST, routes::PERMISSIONS, Some(&wanted)).await
     }
 
-    /// Revokes one permission, or all that somebody has on a path.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Revokes one permission, or with `None` all that the grantee has on the path.
     pub async fn revoke(
         &self,
         path: &RemotePath,
@@ -70,10 +64,7 @@ impl Client {
         self.change(Method::DELETE, &route, None).await.map(drop)
     }
 
-    /// Whether the caller, or somebody else, has a permission.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Checks whether `whom`, or by default the caller, has a permission.
     pub async fn check_permission(
         &self,
         path: &RemotePath,
@@ -86,10 +77,7 @@ impl Client {
         self.json(Method::GET, &route).await
     }
 
-    /// What is granted on a path and above it; without one a page of all.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Lists the grants on a path and its parent directories. Without a path, returns a page of all grants.
     pub async fn permissions(&self, path: Option<&RemotePath>, after: &str) -> Result<Value, ApiError> {
         let which = match path {
             Some(path) => format!("path={}", encode_query(&slashed(path))),

@@ -1,38 +1,39 @@
-//! Paths of stored files, as they are typed and as they stand in a URL.
+//! Parses the paths of stored files and encodes them for URLs.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// What stays as it is in a path segment of a URL: RFC 3986's unreserved characters.
+/// Characters to percent-encode: all except RFC 3986's unreserved ones.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A path that can't name anything stored.
+/// Why a path is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemotePathError {
-    /// `a//b`.
+    /// The path has an empty segment, as in `a//b`.
     #[error("{0:?} has an empty segment (two slashes in a row)")]
     EmptySegment(String),
-    /// `.` or `..`: URL libraries resolve them silently, so they are refused before one sees them.
+    /// The path has a `.` or `..` segment. These are rejected early, because URL libraries resolve them
+    /// silently.
     #[error("{0:?} has a segment `.` or `..`; stored paths are never relative")]
     DotSegment(String),
-    /// NUL.
+    /// The path contains a NUL character.
     #[error("{0:?} holds a NUL character")]
     Nul(String),
-    /// The root where a file is meant.
+    /// The path is the root, but a name is required.
     #[error("the path names no file")]
     NoName,
 }
 
-/// A path in the caller's tree: no slash in front; a directory that was named as one ends in a slash.
+/// A validated remote path without a leading slash. A trailing slash marks it as a directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RemotePath {
     text: String,
 }
 
 impl RemotePath {
-    /// Reads a path as it was typed, with or without a slash in front.
+    /// Parses a path, with or without a leading slash.
     ///
     /// # Errors
-    /// Says what makes the path impossible.
+    /// Rejects NUL characters and empty, `.` or `..` segments.
     pub fn parse(typed: &str) -> Result<Self, RemotePathError> {
         let text = typed.strip_prefix('/').unwrap_or(typed);
         let inner = text.strip_suffix('/').unwrap_or(text);
@@ -45,33 +46,33 @@ impl RemotePath {
         Ok(Self { text: text.to_owned() })
     }
 
-    /// The path for people, with a slash in front.
+    /// Formats the path for display, with a leading slash and control characters escaped.
     pub fn shown(&self) -> String {
         hay_common::text::shown(&format!("/{}", self.text))
     }
 
-    /// The path as the server names it: no slash in front.
+    /// The path as the API expects it, without a leading slash.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The tenant whose tree it names in front, if any.
+    /// The tenant named by a leading `tenant:NAME` segment, if any.
     pub fn tenant(&self) -> Option<&str> {
         let named = self.text.strip_prefix("tenant:")?;
         Some(named.split_once('/').map_or(named, |(name, _)| name))
     }
 
-    /// Whether it is the root of the tree.
+    /// Whether this is the root directory.
     pub fn is_root(&self) -> bool {
         self.text.is_empty()
     }
 
-    /// Whether it was named as a directory.
+    /// Whether the path is the root or ends in a slash.
     pub fn is_directory(&self) -> bool {
         self.text.is_empty() || self.text.ends_with('/')
     }
 
-    /// The same path named as a directory.
+    /// Returns the path marked as a directory.
     pub fn as_directory(&self) -> Self {
         if self.is_directory() {
             return self.clone();
@@ -79,16 +80,16 @@ impl RemotePath {
         Self { text: format!("{}/", self.text) }
     }
 
-    /// The last segment.
+    /// Returns the last segment.
     ///
     /// # Errors
-    /// The root has none.
+    /// Fails for the root.
     pub fn name(&self) -> Result<&str, RemotePathError> {
         let inner = self.text.strip_suffix('/').unwrap_or(&self.text);
         inner.rsplit('/').next().filter(|name| !name.is_empty()).ok_or(RemotePathError::NoName)
     }
 
-    /// A path below this one.
+    /// Appends a relative path.
     ///
     /// # Errors
     /// As [`RemotePath::parse`].
@@ -99,7 +100,7 @@ impl RemotePath {
         Self::parse(&format!("{}{relative}", self.as_directory().text))
     }
 
-    /// The path as it stands in a URL; slashes between segments stay.
+    /// Percent-encodes each segment for a URL, keeping the slashes.
     pub fn encoded(&self) -> String {
         let segments: Vec<String> =
             self.text.split('/').map(|s| utf8_percent_encode(s, ESCAPED).to_string()).collect();
@@ -116,7 +117,7 @@ fn check_segment(whole: &str, segment: &str) -> Result<(), RemotePathError> {
     }
 }
 
-/// A value as it stands in a URL's query.
+/// Percent-encodes a value for a URL query.
 pub fn encode_query(value: &str) -> String {
     utf8_percent_encode(value, ESCAPED).to_string()
 }

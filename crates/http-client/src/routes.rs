@@ -1,16 +1,16 @@
-//! Where things are in the HTTP API (docs/http-api.md).
+//! Builds the URL paths of the HTTP API (docs/http-api.md).
 
 use hay_common::limits::LIST_PAGE_MAX;
 
 use crate::AuditFilter;
 use crate::remote::{RemotePath, encode_query};
 
-/// A whole file, or with a slash at the end a directory.
+/// A file, or a directory if the path ends in a slash.
 pub fn file(path: &RemotePath) -> String {
     format!("/api/nfs/files/{}", path.encoded())
 }
 
-/// The removal of a file or directory.
+/// Deletes a file or directory.
 pub fn removal(path: &RemotePath, recursive: bool) -> String {
     let flag = if recursive { "?recursive=true" } else { "" };
     format!("{}{flag}", file(path))
@@ -37,15 +37,15 @@ pub fn chunks(path: &RemotePath, after: Option<u64>) -> String {
     format!("/api/nfs/chunks/{}?limit={LIST_PAGE_MAX}{after}", path.encoded())
 }
 
-/// A folder as one file.
+/// Downloads a directory as an archive.
 pub const ARCHIVE: &str = "/api/nfs/archive";
-/// What changed in a tree after a cursor; whoever has seen all waits `wait_s` for the next change.
+/// The change feed after a cursor, waiting up to `wait_s` seconds for a change.
 pub fn changes(prefix: &RemotePath, after: Option<&str>, wait_s: u64) -> String {
     let after = after.map(|after| format!("&after={}", encode_query(after))).unwrap_or_default();
     format!("/api/nfs/changes?prefix={}&wait={wait_s}{after}", encode_query(prefix.as_str()))
 }
 
-/// A page of the audit log after a place.
+/// The page of the audit log after a cursor.
 pub fn audit(wanted: &AuditFilter, proof: bool, after: Option<&str>) -> String {
     let AuditFilter { tenant, principal, since, until, path } = wanted;
     let (since, until) = (since.map(|ms| ms.to_string()), until.map(|ms| ms.to_string()));
@@ -62,45 +62,45 @@ pub fn audit(wanted: &AuditFilter, proof: bool, after: Option<&str>) -> String {
     format!("/api/nfs/audit?proof={proof}{given}")
 }
 
-/// What the masters know of the cluster.
+/// The cluster's status.
 pub const CLUSTER: &str = "/api/nfs/cluster";
-/// All volumes, paged by `after`.
+/// All volumes, paginated by `after`.
 pub const VOLUMES: &str = "/api/nfs/volumes";
-/// The repair of a volume.
+/// Starts or cancels a volume's repair.
 pub fn repair(volume: u64, dry_run: bool, give_up: bool, lost: Option<&str>) -> String {
     let without = lost.map(|lost| format!("&without={}", encode_query(lost))).unwrap_or_default();
     format!("{VOLUMES}/{volume}/repair?dry_run={dry_run}&give_up={give_up}{without}")
 }
 
-/// Further volumes of a class.
+/// Creates volumes of a size class.
 pub fn create_volumes(class: &str, count: u32) -> String {
     format!("{VOLUMES}?class={class}&count={count}")
 }
 
-/// The seal of a volume.
+/// Seals a volume.
 pub fn seal(volume: u32, dry_run: bool) -> String {
     format!("{VOLUMES}/{volume}/seal?dry_run={dry_run}")
 }
 
-/// Background work on a volume: `verify` or `compact`.
+/// A background job on a volume: `verify` or `compact`.
 pub fn chore(volume: u64, chore: &str) -> String {
     format!("{VOLUMES}/{volume}/{chore}")
 }
 
-/// A change of the masters or filers (`kind`: `master`, `filer`): `add` or `remove`.
+/// A membership change. `kind` is `master` or `filer`, and `change` is `add` or `remove`.
 pub fn members(kind: &str, change: &str, name: &str, dry_run: bool) -> String {
     format!("/api/nfs/{kind}s/{change}?{kind}={}&dry_run={dry_run}", encode_query(name))
 }
 
-/// A volume compared with the records, from a place on.
+/// Compares a volume's needles with the metadata, starting at a cursor.
 pub fn records(volume: u64, from: Option<&str>) -> String {
     let from = from.map(|from| format!("?from={}", encode_query(from))).unwrap_or_default();
     format!("{VOLUMES}/{volume}/records{from}")
 }
 
-/// Contents by their hashes.
+/// Contents, addressed by hash.
 pub const CONTENTS: &str = "/api/nfs/contents";
-/// Whether the contents after one can be read.
+/// Checks that the contents after a cursor are readable.
 pub fn contents(after: Option<&str>) -> String {
     let after = after.map(|after| format!("?after={}", encode_query(after))).unwrap_or_default();
     format!("{CONTENTS}{after}")
@@ -109,126 +109,126 @@ pub fn contents(after: Option<&str>) -> String {
 /// Backups of the metadata.
 pub const BACKUPS: &str = "/api/nfs/backups";
 
-/// The end of a volume server that is gone.
+/// Unregisters a volume server.
 pub fn forget_server(name: &str, dry_run: bool) -> String {
     format!("/api/nfs/servers/forget?server={}&dry_run={dry_run}", encode_query(name))
 }
 
-/// Volumes that servers have and the masters know nothing of.
+/// Adds volumes found on volume servers to the masters' map.
 pub fn adopt_volumes(dry_run: bool, merge: bool) -> String {
     let merge = if merge { "&merge=true" } else { "" };
     format!("{VOLUMES}/adopt?dry_run={dry_run}{merge}")
 }
 
-/// The beginning of an upload in chunks.
+/// Starts a resumable upload.
 pub const BEGIN_UPLOAD: &str = "/api/nfs/upload/init";
-/// One that is under way.
+/// An unfinished upload.
 pub fn upload(id: &str) -> String {
     format!("/api/nfs/upload/{}", encode_query(id))
 }
 
-/// A chunk of one.
+/// One chunk of an upload.
 pub fn upload_chunk(id: &str, number: usize) -> String {
     format!("{}/chunk/{number}", upload(id))
 }
 
-/// Those that are under way into the tree in which a path lies: the caller's, or all.
+/// The unfinished uploads in the tree that contains `path`: the caller's, or `all`.
 pub fn uploads(path: &str, all: bool, after: &str) -> String {
     format!("/api/nfs/uploads?path={}&all={all}&after={}", encode_query(path), encode_query(after))
 }
 
-/// Another name for a file or directory.
+/// Renames a file or directory.
 pub const RENAME: &str = "/api/nfs/rename";
-/// One file made of several.
+/// Concatenates files.
 pub const CONCAT: &str = "/api/nfs/concat";
 /// All tenants.
 pub const TENANTS: &str = "/api/nfs/tenants";
-/// One tenant, by its name or id.
+/// One tenant, by name or id.
 pub fn tenant(name: &str) -> String {
     format!("{TENANTS}/{}", encode_query(name))
 }
 
-/// A change of a tenant as a whole: `suspend`, `resume` or `rename`.
+/// A tenant operation: `suspend`, `resume` or `rename`.
 pub fn tenant_change(tenant: &str, change: &str) -> String {
     format!("{}/{change}", self::tenant(tenant))
 }
 
-/// What a tenant may use.
+/// A tenant's quota.
 pub fn quota(tenant: &str) -> String {
     format!("{}/quota", self::tenant(tenant))
 }
 
-/// Bearer tokens by their names.
+/// Keys (named bearer tokens).
 pub const KEYS: &str = "/api/nfs/keys";
 /// One key of a tenant.
 pub fn key(tenant: &str, name: &str) -> String {
     format!("{KEYS}/{}?tenant={}", encode_query(name), encode_query(tenant))
 }
 
-/// Another secret for a key of a tenant.
+/// Rotates a key's secret.
 pub fn rotation(tenant: &str, name: &str) -> String {
     format!("{KEYS}/{}/rotate?tenant={}", encode_query(name), encode_query(tenant))
 }
 
-/// Bearer tokens of a short life.
+/// Issues temporary tokens.
 pub const TOKENS: &str = "/api/nfs/tokens";
 
 /// The users of a tenant.
 pub const USERS: &str = "/api/nfs/users";
-/// One of them.
+/// One user.
 pub fn user(name: &str) -> String {
     format!("{USERS}/{}", encode_query(name))
 }
 
-/// What issuers of tokens call a user.
+/// A user's OpenID Connect identities.
 pub fn identities(user: &str) -> String {
     format!("{}/identities", self::user(user))
 }
 
 /// The groups of a tenant.
 pub const GROUPS: &str = "/api/nfs/groups";
-/// One of them.
+/// One group.
 pub fn group(name: &str) -> String {
     format!("{GROUPS}/{}", encode_query(name))
 }
 
-/// Who is in a group.
+/// A group's members.
 pub fn members_of(group: &str) -> String {
     format!("{}/members", self::group(group))
 }
 
-/// How contents are kept at rest.
+/// Encryption policies.
 pub const ENCRYPTION: &str = "/api/nfs/encryption";
-/// How files are cut into chunks.
+/// Chunking policies.
 pub const CHUNKING: &str = "/api/nfs/chunking";
 
-/// What others may do in a tree.
+/// Permission grants.
 pub const PERMISSIONS: &str = "/api/nfs/permissions";
 
-/// What other tenants may import.
+/// Shares that other tenants can import.
 pub const SHARES: &str = "/api/nfs/shares";
-/// The way to import what they share.
+/// Imports a share.
 pub const IMPORTS: &str = "/api/nfs/imports";
-/// Links between the trees of tenants.
+/// Links between tenants' trees.
 pub const SYMLINKS: &str = "/api/nfs/symlinks";
 
 /// Shared namespaces.
 pub const NAMESPACES: &str = "/api/nfs/namespaces";
-/// One of them.
+/// One shared namespace.
 pub fn namespace(name: &str) -> String {
     format!("{NAMESPACES}/{}", encode_query(name))
 }
 
-/// Something of one: `members`, `join`, `leave` or `quota`.
+/// A sub-resource of a namespace: `members`, `join`, `leave` or `quota`.
 pub fn in_namespace(name: &str, what: &str) -> String {
     format!("{}/{what}", namespace(name))
 }
 
-/// Bytes and objects of the tenant.
+/// The tenant's usage.
 pub const USAGE: &str = "/api/nfs/usage";
-/// Whether every role can do its work.
+/// The readiness check.
 pub const READY: &str = "/readyz";
-/// Figures for Prometheus.
+/// Prometheus metrics.
 pub const METRICS: &str = "/metrics";
 
 #[cfg(test)]

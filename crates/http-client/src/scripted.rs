@@ -1,4 +1,4 @@
-//! A server that answers as a test tells it, connection by connection, and remembers what it was asked.
+//! A mock HTTP server for tests. It follows a script with one step per connection and records the requests.
 
 #![allow(
     missing_docs,
@@ -17,19 +17,19 @@ use tokio::net::{TcpListener, TcpStream};
 use super::Client;
 use crate::config::{Target, Token};
 
-/// What to do with a request.
+/// How the mock server handles one request.
 pub enum Act {
-    /// Read it whole, and send these bytes, then close.
+    /// Read the whole request, send these bytes and close.
     Answer(Vec<u8>),
-    /// Send these bytes as soon as its head is there, then close.
+    /// Send these bytes as soon as the headers arrive, and close.
     AnswerEarly(Vec<u8>),
-    /// Read it whole, and close without a word.
+    /// Read the whole request and close without responding.
     Hang,
-    /// Read it whole, say nothing, and keep the connection until the client gives it up.
+    /// Read the whole request and never respond, until the client disconnects.
     Silence,
 }
 
-/// A request as it came.
+/// A recorded request.
 #[derive(Debug, Clone, Default)]
 pub struct Asked {
     pub head: String,
@@ -37,7 +37,7 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// A header of the request.
+    /// Returns the value of a request header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| {
             let (found, value) = line.split_once(':')?;
@@ -46,10 +46,10 @@ impl Asked {
     }
 }
 
-/// What the server was asked so far.
+/// The requests received so far.
 pub type Log = Arc<Mutex<Vec<Asked>>>;
 
-/// An answer with these header lines (each with its line end) and body.
+/// Builds a raw HTTP response. Each line in `headers` must end in CRLF.
 pub fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes =
         format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n{headers}\r\n", body.len())
@@ -58,7 +58,7 @@ pub fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Starts a server that plays `script`, one act for each connection, and a client of it.
+/// Starts a mock server that follows `script`. Returns a client for it and the request log.
 pub async fn play(script: Vec<Act>) -> (Client, Log) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
@@ -67,7 +67,7 @@ pub async fn play(script: Vec<Act>) -> (Client, Log) {
     tokio::spawn(async move {
         for act in script {
             let (stream, _) = listener.accept().await.unwrap();
-            // A connection may stay open under the next one.
+            // Spawn a task, because this connection may still be open when the next arrives.
             tokio::spawn(perform(stream, act, seen.clone()));
         }
     });
@@ -105,7 +105,7 @@ async fn perform(mut stream: TcpStream, act: Act, log: Log) {
         Act::Hang | Act::Silence => {}
     }
     stream.shutdown().await.ok();
-    // Closing with unread bytes would send a reset that overtakes the answer.
+    // Closing with unread data would send a TCP reset, which could overtake the response.
     let mut rest = vec![0; 64 << 10];
     for _ in 0..64 {
         if stream.read(&mut rest).await.unwrap_or(0) == 0 {

@@ -1,13 +1,13 @@
-//! The servers that may be asked: all do the same, and the one that answered last is asked first.
+//! Failover between equivalent gateways. Requests go to one server until it fails.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use reqwest::Url;
 
-/// At least one, as `http://HOST:PORT` without a slash at the end.
+/// A non-empty list of server URLs, as `http://HOST:PORT` without a trailing slash.
 pub(super) struct Servers {
     addresses: Vec<String>,
-    /// Any value is good.
+    /// Index of the server in use, taken modulo the list's length.
     current: AtomicUsize,
 }
 
@@ -16,13 +16,13 @@ impl Servers {
         Self { addresses, current: AtomicUsize::new(0) }
     }
 
-    /// The one to ask.
+    /// The server to send requests to.
     pub(super) fn current(&self) -> &str {
         let at = self.current.load(Ordering::Relaxed) % self.addresses.len().max(1);
         self.addresses.get(at).map_or("", String::as_str)
     }
 
-    /// The server of a request that failed: the next one is asked from now on, unless another request has moved on already.
+    /// Fails over from the server of a failed request to the next one, unless another request already has.
     pub(super) fn leave(&self, request: &Url) {
         let is_asked =
             |address: &String| Url::parse(address).is_ok_and(|url| url.origin() == request.origin());

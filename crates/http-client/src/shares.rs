@@ -1,4 +1,4 @@
-//! What tenants share with each other.
+//! Shares, imports and links between tenants.
 
 use http::Method;
 use serde_json::Value;
@@ -9,44 +9,29 @@ use super::routes;
 use crate::remote::encode_query;
 
 impl Client {
-    /// Makes a share; the answer holds its reference.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Creates a share. The response contains its secret reference.
     pub async fn create_share(&self, wanted: &Value) -> Result<Value, ApiError> {
         self.change(Method::POST, routes::SHARES, Some(wanted)).await
     }
 
-    /// A page of the shares of a tenant, after the one of this id. Without a name: of the caller's own tenant.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the page of a tenant's shares after the id `after`. An empty `tenant` means the caller's.
     pub async fn shares(&self, tenant: &str, after: &str) -> Result<Value, ApiError> {
         let (tenant, after) = (encode_query(tenant), encode_query(after));
         self.json(Method::GET, &format!("{}?after={after}&tenant={tenant}", routes::SHARES)).await
     }
 
-    /// Ends a share of a tenant; without a name: of the caller's own.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Revokes a share. An empty `tenant` means the caller's.
     pub async fn revoke_share(&self, tenant: &str, id: &str) -> Result<(), ApiError> {
         let route = format!("{}/{}?tenant={}", routes::SHARES, encode_query(id), encode_query(tenant));
         self.change(Method::DELETE, &route, None).await.map(drop)
     }
 
-    /// Makes a link into the tree of another tenant.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Creates a link into another tenant's tree.
     pub async fn create_link(&self, wanted: &Value) -> Result<Value, ApiError> {
         self.change(Method::POST, routes::SYMLINKS, Some(wanted)).await
     }
 
-    /// Imports what another tenant shares. Where that takes longer than one answer, the next try goes on with it.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Imports another tenant's share. If a request times out, the retry resumes the import.
     pub async fn import(&self, wanted: &Value) -> Result<Value, ApiError> {
         self.change(Method::POST, routes::IMPORTS, Some(wanted)).await
     }

@@ -1,4 +1,4 @@
-//! The client against a server that loses connections, answers late, early and wrongly.
+//! Tests the client against a server that drops connections and responds late, early or incorrectly.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ async fn fetch(client: &Client) -> (Result<Fetched, ApiError>, Vec<u8>) {
     (fetched, bytes)
 }
 
-/// An answer that promises `whole` and brings the first `cut` bytes.
+/// A response that declares the length of `whole` but contains only its first `cut` bytes.
 fn cut_short(whole: &[u8], cut: usize) -> Vec<u8> {
     let mut bytes = answer("200 OK", &etag(whole), whole);
     bytes.truncate(bytes.len() - whole.len() + cut);
@@ -144,13 +144,13 @@ async fn what_will_not_pass_is_not_repeated() {
         let body = format!(r#"{{"error":{{"code":"{code}","message":"as told"}}}}"#);
         let (client, log) = play(vec![Act::Answer(answer(status, "", body.as_bytes())), Act::Hang]).await;
         let error = client.stat(&path()).await.unwrap_err();
-        // HEAD has no body that counts; the status says enough.
+        // A HEAD response has no body, so the code is derived from the status.
         assert_eq!(error.code(), Some(code), "{error:?}");
         assert_eq!(log.lock().len(), 1, "{code}");
     }
 }
 
-/// Each of these waited for ever.
+/// Every kind of request must time out.
 #[tokio::test]
 async fn a_server_that_never_answers_is_given_up() {
     const PATIENCE: Duration = Duration::from_millis(50);
@@ -170,13 +170,13 @@ async fn a_server_that_never_answers_is_given_up() {
     unreachable(client.put_once(&path(), "key", None, body).await.unwrap_err());
 }
 
-/// A client of two servers that do the same.
+/// A client that fails over between two servers.
 fn client_of(first: &Client, second: &Client) -> Client {
     let servers = vec![first.server().to_owned(), second.server().to_owned()];
     Client::new(Target { servers, ..first.target().clone() }, first.random().clone()).unwrap()
 }
 
-/// The second of those who were left without an answer went back to the silent server.
+/// Two concurrent timeouts must fail over only once, or the second would return to the silent server.
 #[tokio::test]
 async fn a_silent_server_is_left_once_by_all_who_asked_it() {
     let (silent, _) = play(vec![Act::Silence, Act::Silence]).await;

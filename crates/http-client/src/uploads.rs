@@ -1,4 +1,4 @@
-//! Uploads in chunks, which go on where they were interrupted.
+//! Resumable uploads, sent in numbered chunks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,27 +16,27 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::RemotePath;
 
-/// An upload that is under way.
+/// An unfinished upload.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Ongoing {
-    /// What names it.
+    /// The upload's id.
     pub upload_id: String,
-    /// Where its file is to stand.
+    /// The destination path.
     pub path: String,
-    /// Bytes of the whole, where that is known.
+    /// Total size in bytes, if known.
     pub total_size: Option<u64>,
-    /// Bytes of a chunk; without them it does not come in numbered ones.
+    /// Chunk size in bytes, or `None` if the upload does not use numbered chunks.
     pub chunk_size: Option<u64>,
-    /// Bytes that have come.
+    /// Bytes received so far.
     pub received_bytes: u64,
 }
 
-/// A chunk that has come.
+/// A chunk that the server has received.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ChunkHash {
-    /// From 0 on.
+    /// The chunk's zero-based number.
     pub number: usize,
-    /// Of its bytes.
+    /// SHA-256 of the chunk.
     pub sha256: String,
 }
 
@@ -47,10 +47,7 @@ struct ChunksPage {
 }
 
 impl Client {
-    /// Begins an upload. Gives its id.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Starts an upload of `size` bytes in chunks of `chunk` bytes, and returns its id.
     pub async fn begin_upload(
         &self,
         path: &RemotePath,
@@ -67,26 +64,17 @@ impl Client {
         }
     }
 
-    /// A page of the uploads that are under way into the tree in which a path lies, the caller's or all, as it came.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns a page of the unfinished uploads in the tree that contains `path`: the caller's, or `all`.
     pub async fn uploads(&self, path: &str, all: bool, after: &str) -> Result<Value, ApiError> {
         self.json(Method::GET, &routes::uploads(path, all, after)).await
     }
 
-    /// One of them.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns one unfinished upload.
     pub async fn upload(&self, id: &str) -> Result<Ongoing, ApiError> {
         self.json(Method::GET, &routes::upload(id)).await
     }
 
-    /// The hashes of the chunks that have come, by their numbers.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the hashes of the received chunks, keyed by chunk number.
     pub async fn chunks_of_upload(&self, id: &str) -> Result<BTreeMap<usize, String>, ApiError> {
         let (mut all, mut after) = (BTreeMap::new(), String::new());
         loop {
@@ -100,10 +88,7 @@ impl Client {
         }
     }
 
-    /// Sends a chunk. One that comes again does no harm.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Uploads one chunk. Sending it again is harmless.
     pub async fn send_chunk(
         &self,
         id: &str,
@@ -119,11 +104,8 @@ impl Client {
         .await
     }
 
-    /// Makes the file of an upload appear, whose chunks are to have this content hash, and so many bytes: the server may have to read them for it. Asked again it
-    /// gives the same answer.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Completes an upload and makes the file visible, provided that its chunks have the content hash `hash`.
+    /// The file's size, `bytes`, sets the timeout, since the server may have to read it. Idempotent.
     pub async fn complete_upload(
         &self,
         id: &str,
@@ -138,10 +120,7 @@ impl Client {
         .await
     }
 
-    /// Gives an upload up.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Aborts an upload.
     pub async fn abort_upload(&self, id: &str) -> Result<(), ApiError> {
         self.change(Method::DELETE, &routes::upload(id), None).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! What tenants have used and pay, and who has which content.
+//! Usage reports, charging modes and content references.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -9,10 +9,8 @@ use super::routes;
 use crate::remote::encode_query;
 
 impl Client {
-    /// What a tenant has used, as the server writes it: JSON or a table with commas (`format`). What is not said the server chooses.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns a tenant's raw usage report in `format`, `json` or `csv`. The server chooses defaults for
+    /// omitted arguments.
     pub async fn usage_report(
         &self,
         tenant: Option<&str>,
@@ -25,10 +23,7 @@ impl Client {
         self.bytes(&format!("{}/report?format={format}{said}", routes::USAGE)).await
     }
 
-    /// How tenants are charged, after it was said where there is a `mode`.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the charging mode, after setting it if `mode` is given.
     pub async fn charging(&self, mode: Option<&str>) -> Result<Value, ApiError> {
         let route = format!("{}/charging", routes::USAGE);
         match mode {
@@ -37,28 +32,19 @@ impl Client {
         }
     }
 
-    /// The hashes of a page of a file's contents.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns a page of the content hashes of a file.
     pub async fn contents_of(&self, path: &str, after: &str) -> Result<Value, ApiError> {
         let (path, after) = (encode_query(path), encode_query(after));
         self.json(Method::GET, &format!("{}/contents?path={path}&after={after}", routes::USAGE)).await
     }
 
-    /// Who refers to a content.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns the tenants that reference a content.
     pub async fn content(&self, hash: &str) -> Result<Value, ApiError> {
         self.json(Method::GET, &format!("{}/{}", routes::CONTENTS, encode_query(hash))).await
     }
 
-    /// A page of the contents that a tenant has from others by shares, or with `to_others` those that others have from it. Empty: the caller's own
-    /// tenant, all contents, the first page.
-    ///
-    /// # Errors
-    /// What the server or the connection says, after the retries.
+    /// Returns a page of the contents that a tenant imported, or with `to_others` that others imported from
+    /// it. Empty strings select the caller's tenant, all hashes and the first page.
     pub async fn shared_contents(
         &self,
         tenant: &str,
