@@ -1,5 +1,6 @@
-//! Writes, for each service of the descriptors: `impl Trait for Layered<S, L>`, `RemoteX` (the trait over a tonic
-//! channel), `direct_x`, `remote_x` and `serve_x` with what begins calls that share a stream; and the enum `Rpc` of all methods.
+//! Generates the RPC bindings. For each service it writes `impl Trait for Layered<S, L>`, `RemoteX` (the
+//! trait over a tonic channel), the constructors `direct_x`, `remote_x` and `serve_x`, and a dispatcher for
+//! multiplexed calls. It also writes the enum `Rpc` of all methods.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -7,9 +8,9 @@ use std::fmt::Write;
 use tonic_prost_build::FileDescriptorSet;
 
 struct Method {
-    /// As in the .proto file.
+    /// Name in the .proto file.
     name: String,
-    /// As the trait calls it.
+    /// Name of the trait's function.
     function: String,
     input: String,
     output: String,
@@ -19,7 +20,7 @@ struct Method {
 
 struct Service {
     name: String,
-    /// Of tonic's generated modules and of our functions.
+    /// Snake-case name, used in tonic's generated modules and in our functions.
     module: String,
     methods: Vec<Method>,
 }
@@ -29,7 +30,7 @@ impl Service {
         format!("v1::{}_server::{}", self.module, self.name)
     }
 
-    /// The trait with its stream types fixed: what makes it usable as `dyn`.
+    /// The server trait with concrete stream types, so that it can be used as `dyn`.
     fn fixed_trait(&self) -> String {
         let streams: Vec<_> = self
             .methods
@@ -55,7 +56,7 @@ impl Method {
     }
 }
 
-/// The text of `bindings.rs`.
+/// Returns the source text of `bindings.rs`.
 pub fn generate(descriptors: &FileDescriptorSet) -> String {
     let services = services(descriptors);
     let mut out = String::new();
@@ -136,7 +137,8 @@ fn write_rpcs(out: &mut String, services: &[Service]) -> std::fmt::Result {
     )
 }
 
-/// The size of each message is known to the wrapper; streams are covered where they are wrapped.
+/// Implements `Payload` for every message, so that layers can measure its size. Streams are measured where
+/// they are wrapped.
 fn write_payloads(out: &mut String, services: &[Service]) -> std::fmt::Result {
     let methods = services.iter().flat_map(|s| &s.methods);
     let messages: BTreeSet<_> = methods.flat_map(|m| [&m.input, &m.output]).collect();

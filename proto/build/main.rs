@@ -1,4 +1,5 @@
-//! Compiles the .proto files without protoc: messages and traits by tonic, the two bindings by `bindings`.
+//! Compiles the .proto files without protoc. tonic generates the messages and traits, and `bindings`
+//! generates the in-process and remote bindings.
 
 mod bindings;
 
@@ -14,7 +15,8 @@ const FILES: [&str; 6] = [
     "haystore/v1/raft.proto",
 ];
 
-/// The gateway's own services, for clients. Only the first, which gives a stream, is code here.
+/// The gateway's public services. Code is generated only for the first, which is streaming; the others are
+/// served by reflection.
 const PUBLIC: [&str; 4] = [
     "haystore/api/v1/changes.proto",
     "haystore/api/v1/accounts.proto",
@@ -29,8 +31,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let include = Path::new("proto");
     let files: Vec<_> = FILES.iter().map(|file| include.join(file)).collect();
     let mut descriptors = protox::compile(&files, [include])?;
-    // What stands before each service answers it (`rpc::carry`), no handler has to. Comments are found by a method's place: this one is
-    // the last.
+    // The gate in front of each service handles `Carry` (see `rpc::carry`), so it is left out of the trait.
+    // Comments are matched to methods by index, so `Carry` must be the last method of its service.
     for service in descriptors.file.iter_mut().flat_map(|file| &mut file.service) {
         service.method.retain(|method| method.name() != "Carry");
     }
@@ -41,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         tonic_prost_build::configure().bytes(".").codec_path(codec).emit_rerun_if_changed(false)
     };
     compile().compile_fds(descriptors)?;
-    // What clients call has none of the inner calls' bindings.
+    // The public API gets none of the internal bindings.
     compile().compile_fds(protox::compile(PUBLIC.first(), [include])?)?;
     let mut all = protox::Compiler::new([include])?;
     std::fs::write(

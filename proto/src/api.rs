@@ -1,10 +1,10 @@
-//! What clients may call on the gateway's port. It changes only so that older clients go on.
+//! The public gRPC API on the gateway's port. Changes must stay compatible with older clients.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// The generated messages and the service's trait and client. They stop at a crate's `grpc` module.
+/// Generated messages, service trait and client. Use them only in a crate's `grpc` module.
 #[allow(
     missing_docs,
     unreachable_pub,
@@ -20,10 +20,11 @@ pub mod v1 {
     tonic::include_proto!("haystore.api.v1");
 }
 
-/// All services and messages, as a `FileDescriptorSet`: calls that stand for routes of the HTTP API have no code of their own.
+/// All services and messages as an encoded `FileDescriptorSet`. Methods that map to HTTP routes are served by
+/// reflection and have no generated code.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/api.bin"));
 
-/// Leaves messages as the bytes that they are.
+/// A codec that passes messages through as raw bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RawCodec;
 

@@ -1,7 +1,7 @@
-//! Between the generated messages and the domain types of `hay_common::model`.
+//! Conversions between the generated messages and the domain types of `hay_common::model`.
 //!
-//! What comes in is checked here once: ids have their lengths, required fields are there, enums are known. The error
-//! names the field.
+//! Incoming messages are validated here, once: id lengths, required fields and enum values. Errors name the
+//! field.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -15,37 +15,28 @@ mod encryption;
 
 pub use encryption::{chunking, codec, encryption};
 
-/// A message that does not say what it must.
+/// An invalid field in an incoming message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
-    /// Bytes of another length than the field has.
+    /// A bytes field has the wrong length.
     #[error("{field} has {actual} bytes instead of {wanted}")]
     Length {
-        /// Which field.
         field: &'static str,
-        /// Bytes it must have.
         wanted: usize,
-        /// Bytes it has.
         actual: usize,
     },
-    /// A required field is not there.
     #[error("{field} is missing")]
     Missing {
-        /// Which field.
         field: &'static str,
     },
     /// A value that this version does not know, or that is out of range.
     #[error("{field} has the unknown value {value}")]
     Unknown {
-        /// Which field.
         field: &'static str,
-        /// What it holds.
         value: u64,
     },
-    /// A text that is not UTF-8.
     #[error("{field} is not UTF-8")]
     NotUtf8 {
-        /// Which field.
         field: &'static str,
     },
 }
@@ -62,21 +53,21 @@ impl From<ConvertError> for tonic::Status {
     }
 }
 
-/// Exactly `N` bytes of `field`.
+/// Converts `field` to an array of exactly `N` bytes.
 pub fn array<const N: usize>(field: &'static str, bytes: &[u8]) -> Result<[u8; N], ConvertError> {
     bytes.try_into().map_err(|_| ConvertError::Length { field, wanted: N, actual: bytes.len() })
 }
 
-/// What a required message field holds.
+/// Unwraps a required message field.
 pub fn required<T>(field: &'static str, value: Option<T>) -> Result<T, ConvertError> {
     value.ok_or(ConvertError::Missing { field })
 }
 
-/// An id of 16 or 32 bytes.
+/// An id that is sent as a bytes field of 16 or 32 bytes.
 pub trait WireId: Sized {
-    /// From the bytes of `field`.
+    /// Parses the id. `field` names it in errors.
     fn from_wire(field: &'static str, bytes: &[u8]) -> Result<Self, ConvertError>;
-    /// As a bytes field holds it.
+    /// Encodes the id for a bytes field.
     fn to_wire(&self) -> Bytes;
 }
 
@@ -257,11 +248,11 @@ impl From<model::EntryKind> for v1::EntryKind {
 }
 
 fn unknown(field: &'static str, value: i32) -> ConvertError {
-    // A negative enum value shows as the large number that stands on the wire.
+    // A negative enum value is reported as its unsigned 32-bit representation.
     ConvertError::Unknown { field, value: value as u32 as u64 }
 }
 
-/// The entry kind in an enum field.
+/// Parses an `EntryKind` enum field.
 pub fn entry_kind(field: &'static str, value: i32) -> Result<model::EntryKind, ConvertError> {
     match v1::EntryKind::try_from(value) {
         Ok(v1::EntryKind::File) => Ok(model::EntryKind::File),
@@ -281,7 +272,7 @@ impl From<model::SizeClass> for v1::SizeClass {
     }
 }
 
-/// The size class in an enum field.
+/// Parses a `SizeClass` enum field.
 pub fn size_class(field: &'static str, value: i32) -> Result<model::SizeClass, ConvertError> {
     match v1::SizeClass::try_from(value) {
         Ok(v1::SizeClass::Small) => Ok(model::SizeClass::Small),
@@ -300,7 +291,7 @@ impl From<model::VolumeState> for v1::VolumeState {
     }
 }
 
-/// The volume state in an enum field.
+/// Parses a `VolumeState` enum field.
 pub fn volume_state(field: &'static str, value: i32) -> Result<model::VolumeState, ConvertError> {
     match v1::VolumeState::try_from(value) {
         Ok(v1::VolumeState::Creating) => Ok(model::VolumeState::Creating),
@@ -366,22 +357,22 @@ impl TryFrom<v1::Entry> for model::EntryInfo {
     }
 }
 
-/// An id that is absent where the field is empty.
+/// Parses an optional id. An empty field means `None`.
 pub fn optional<T: WireId>(field: &'static str, bytes: &[u8]) -> Result<Option<T>, ConvertError> {
     if bytes.is_empty() { Ok(None) } else { T::from_wire(field, bytes).map(Some) }
 }
 
-/// A text that travels as bytes.
+/// Parses a bytes field as UTF-8.
 pub fn text(field: &'static str, bytes: Bytes) -> Result<String, ConvertError> {
     String::from_utf8(bytes.into()).map_err(|_| ConvertError::NotUtf8 { field })
 }
 
-/// Pairs as messages hold them.
+/// Converts name-value pairs to messages.
 pub fn name_values(pairs: Vec<(String, String)>) -> Vec<v1::NameValue> {
     pairs.into_iter().map(|(name, value)| v1::NameValue { name, value }).collect()
 }
 
-/// Pairs from a message.
+/// Converts messages to name-value pairs.
 pub fn pairs(values: Vec<v1::NameValue>) -> Vec<(String, String)> {
     values.into_iter().map(|v| (v.name, v.value)).collect()
 }
@@ -416,7 +407,7 @@ impl From<Failure> for v1::Failure {
     }
 }
 
-/// A code from a newer version becomes `internal`: the caller can't know what to do about it.
+/// An unknown code from a newer version becomes `internal`, since the caller cannot know how to handle it.
 impl From<v1::Failure> for Failure {
     fn from(failure: v1::Failure) -> Self {
         Failure::new(ErrorCode::parse(&failure.code).unwrap_or(ErrorCode::Internal), failure.message)

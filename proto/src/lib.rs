@@ -1,12 +1,12 @@
-//! The messages of the inner services, their two bindings (a direct call, a tonic channel) and the one wrapper that
-//! both cross.
+//! Messages of the internal services, their two bindings (in-process calls and gRPC), and the wrapper that
+//! calls pass through in both.
 
 pub mod api;
 pub mod convert;
 mod limits;
 pub mod rpc;
 
-/// The generated messages and service traits. They stop at a crate's `grpc` module.
+/// Generated messages and service traits. Use them only in a crate's `grpc` module.
 #[allow(
     missing_docs,
     unreachable_pub,

@@ -1,4 +1,4 @@
-//! Keys and seals of encrypted contents, and how contents are cut.
+//! Wire conversions for encryption keys and parameters, and for chunking modes.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, Lock, Seal, SealWith, WrappedKey};
@@ -8,10 +8,10 @@ use hay_common::model::Codec;
 use super::{ConvertError, WireId, required};
 use crate::v1;
 
-/// The codec in a message: its number, and what the data are sealed with.
+/// Parses a codec from its number and its encryption parameters.
 ///
 /// # Errors
-/// Where the two don't fit together, or nobody knows such a codec.
+/// Fails if the codec is unknown, or if the number and `seal` disagree on whether the data is encrypted.
 pub fn codec(field: &'static str, number: u32, seal: Option<v1::Seal>) -> Result<Codec, ConvertError> {
     let unknown = ConvertError::Unknown { field, value: u64::from(number) };
     let seal = seal.map(Seal::try_from).transpose()?;
@@ -79,18 +79,12 @@ impl TryFrom<v1::SealWith> for SealWith {
     }
 }
 
-/// A way of keeping contents that is named in a message.
-///
-/// # Errors
-/// Where nobody knows it.
+/// Parses the name of an encryption mode.
 pub fn encryption(field: &'static str, name: &str) -> Result<Encryption, ConvertError> {
     name.parse().map_err(|_| ConvertError::Unknown { field, value: 0 })
 }
 
-/// A way of cutting files that is named in a message.
-///
-/// # Errors
-/// Where nobody knows it.
+/// Parses the name of a chunking mode.
 pub fn chunking(field: &'static str, name: &str) -> Result<Chunking, ConvertError> {
     name.parse().map_err(|_| ConvertError::Unknown { field, value: 0 })
 }

@@ -17,7 +17,7 @@ fn located(bits: u128, location: Location, codec: u16, state: CopyState, size: u
     hash[..16].copy_from_slice(&bits.to_be_bytes());
     let seal = Seal { key: id(bits), needle: NeedleKey(!bits) };
     let key = || WrappedKey { id: DomainKeyId::from_random(bits), master: size.to_string(), secret: vec![1] };
-    // Some numbers are those of sealed data, some of none at all.
+    // Some numbers denote encrypted codecs, and some are invalid.
     let (plain, sealed) = (Codec::of(codec, None), Codec::of(codec, Some(seal)));
     let codec = plain.or(sealed).unwrap_or(Codec::PLAIN);
     LocatedChunk {

@@ -1,6 +1,6 @@
 //! The cluster's Ed25519 key and its file.
 //!
-//! The file is text, one `name value` a line, mode 0600:
+//! The file is text with one `name value` pair per line, and has mode 0600:
 //!
 //! ```text
 //! haystore-cluster-key 1
@@ -20,10 +20,10 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
-/// Larger than any key file; what is beyond was never one.
+/// Larger than any valid key file.
 const FILE_BYTES_MAX: u64 = 1024;
 const FIRST_LINE: &str = "haystore-cluster-key 1";
-/// Stands before what a secret is derived for.
+/// Prefix of the purpose string from which a secret is derived.
 const DERIVED: &str = "haystore derived secret 1: ";
 
 /// Bytes of an Ed25519 signature.
@@ -34,13 +34,13 @@ pub(crate) const SIGNATURE_BYTES: usize = 64;
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
-    /// Whether `signature` was made with the private half, over `parts` one after the other.
+    /// Verifies `signature` over the concatenation of `parts`.
     pub(crate) fn verifies(&self, parts: [&[u8]; 2], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(&ED25519, self.0).verify(&parts.concat(), signature).is_ok()
     }
 }
 
-/// What signs credentials and write leases. Has no `Debug` that shows it.
+/// The key that signs credentials and write leases. Its `Debug` output omits the secret.
 pub struct ClusterKey {
     cluster: ClusterId,
     seed: [u8; 32],
@@ -53,45 +53,41 @@ impl fmt::Debug for ClusterKey {
     }
 }
 
-/// Why there is no key.
+/// An error in loading or creating the cluster key.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// The disk failed.
     #[error("the cluster key {path} can't be read or written")]
     Io {
-        /// Which file.
         path: PathBuf,
-        /// What the disk said.
         #[source]
         source: io::Error,
     },
-    /// The file is not what was written.
+    /// The file is corrupt.
     #[error("the cluster key {path} is damaged ({what}); put it back from a backup")]
     Damaged {
-        /// Which file.
         path: PathBuf,
-        /// What is wrong with it. Not its content.
+        /// Describes the problem without revealing the file's content.
         what: &'static str,
     },
     /// The file was written by a newer version.
     #[error("the cluster key {path} was written by a newer version of hay")]
     Newer {
-        /// Which file.
         path: PathBuf,
     },
-    /// 32 bytes that are no key.
+    /// The seed is not a valid Ed25519 key.
     #[error("these bytes are no Ed25519 key")]
     BadSeed,
 }
 
 impl ClusterKey {
-    /// A key from its 32 secret bytes.
+    /// Creates a key from its 32-byte secret seed.
     pub fn from_seed(cluster: ClusterId, seed: &[u8; 32]) -> Result<Self, KeyFileError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).map_err(|_| KeyFileError::BadSeed)?;
         Ok(Self { cluster, seed: *seed, pair })
     }
 
-    /// The key in the file `path`; where there is no file, a new cluster's, durable when this returns. Blocks.
+    /// Loads the key from `path`. If the file does not exist, generates a key for a new cluster and writes it
+    /// durably. Performs blocking I/O.
     pub fn load_or_create(disk: &dyn Disk, path: &Path, random: &dyn Random) -> Result<Self, KeyFileError> {
         if let Some(key) = Self::load(disk, path)? {
             return Ok(key);
@@ -104,7 +100,7 @@ impl ClusterKey {
         Ok(key)
     }
 
-    /// The key in the file `path`, or `None` where there is no file. Blocks.
+    /// Loads the key from `path`, or returns `None` if the file does not exist. Performs blocking I/O.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, KeyFileError> {
         let io = |source| KeyFileError::Io { path: path.to_owned(), source };
         let damaged = |what| KeyFileError::Damaged { path: path.to_owned(), what };
@@ -123,12 +119,12 @@ impl ClusterKey {
         }
     }
 
-    /// Whose key it is.
+    /// The cluster that the key belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// What verifies its signatures.
+    /// The public key that verifies this key's signatures.
     pub fn public(&self) -> PublicKey {
         let mut public = [0; 32];
         // ring's Ed25519 keys have 32 bytes.
@@ -136,8 +132,8 @@ impl ClusterKey {
         PublicKey(public)
     }
 
-    /// A signature over `parts` one after the other; the first names what is signed, so that no signature of one
-    /// kind is good as another.
+    /// Signs the concatenation of `parts`. The first part is a domain separator, so a signature of one kind
+    /// is never valid as another.
     pub(crate) fn sign(&self, parts: [&[u8]; 2]) -> [u8; SIGNATURE_BYTES] {
         let mut out = [0; SIGNATURE_BYTES];
         let signature = self.pair.sign(&parts.concat());
@@ -145,11 +141,12 @@ impl ClusterKey {
         out
     }
 
-    /// A secret of the cluster for `purpose`: the same for whoever has the key, and of no use for finding it or another one.
+    /// Derives a secret for `purpose`. Every holder of the key gets the same secret, which reveals neither
+    /// the key nor other derived secrets.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.seed);
         let mut out = [0; 32];
-        // HMAC-SHA-256 (RFC 2104) gives 32 bytes.
+        // HMAC-SHA-256 (RFC 2104) produces 32 bytes.
         let tag = hmac::sign(&key, format!("{DERIVED}{purpose}").as_bytes());
         out.copy_from_slice(tag.as_ref().first_chunk::<32>().unwrap_or(&[0; 32]));
         out

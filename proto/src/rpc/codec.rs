@@ -1,7 +1,7 @@
-//! How messages become bytes: as protobuf says, into memory that is asked for once.
+//! A protobuf codec that allocates each message's buffer once.
 //!
-//! The common codec lets its buffer grow as fields come. A message that carries a MiB of data is then copied several times, and
-//! takes up to twice its size until the peer has it.
+//! The default codec grows its buffer field by field. A message with a MiB of data is then copied several
+//! times, and occupies up to twice its size until it has been sent.
 
 use std::marker::PhantomData;
 
@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-/// The codec of all services.
+/// The codec used by all services.
 #[derive(Debug, Clone)]
 pub struct SizedCodec<T, U>(PhantomData<(T, U)>);
 

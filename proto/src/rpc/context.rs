@@ -1,4 +1,4 @@
-//! What travels beside a request: its id, and how many inner calls it made.
+//! Task-local request context: the request id and the number of internal calls made for it.
 
 use std::fmt;
 use std::future::Future;
@@ -12,12 +12,12 @@ tokio::task_local! {
     static CURRENT: RequestContext;
 }
 
-/// The id of one request from outside, the same in all inner calls that it causes: 16 hex characters in text.
+/// The id of an external request, shared by all internal calls that it causes. Its text form is 16 hex
+/// characters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RequestId(pub u64);
 
 impl RequestId {
-    /// A new one.
     pub fn from_random(random: &dyn Random) -> Self {
         Self(random.u64())
     }
@@ -35,7 +35,7 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// A text that is not 16 hex characters.
+/// The text is not 16 hex characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a request id is 16 hex characters")]
 pub struct ParseRequestIdError;
@@ -51,8 +51,8 @@ impl FromStr for RequestId {
     }
 }
 
-/// One request's id and its count of inner calls. Clones share the count: a task that works for the same request
-/// runs in a clone's [`RequestContext::scope`].
+/// A request's id and its count of internal calls. Clones share the count, so another task that works for the
+/// same request runs in a clone's [`RequestContext::scope`].
 #[derive(Debug, Clone)]
 pub struct RequestContext {
     id: RequestId,
@@ -60,32 +60,31 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// A request that has made no inner call yet.
+    /// Creates a context with a call count of zero.
     pub fn new(id: RequestId) -> Self {
         Self { id, calls: Arc::new(AtomicU32::new(0)) }
     }
 
-    /// The request that the running task works for, where it is known.
+    /// Returns the current task's context, if it has one.
     pub fn current() -> Option<Self> {
         CURRENT.try_with(Clone::clone).ok()
     }
 
-    /// Which request.
     pub fn id(&self) -> RequestId {
         self.id
     }
 
-    /// Inner calls that clients have made so far in this request's scope.
+    /// Number of internal calls made so far in this request's scope.
     pub fn calls(&self) -> u32 {
         self.calls.load(Ordering::Relaxed)
     }
 
-    /// Runs `future` for this request: client layers forward the id and count their calls.
+    /// Runs `future` in this context. Client layers then forward the id and count their calls.
     pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, future)
     }
 
-    /// Counts one inner call of the running task's request.
+    /// Counts one internal call for the current task's request.
     pub(crate) fn count_call() {
         let _ = CURRENT.try_with(|context| context.calls.fetch_add(1, Ordering::Relaxed));
     }
@@ -96,7 +95,7 @@ pub fn with_request_id<F: Future>(id: RequestId, future: F) -> impl Future<Outpu
     RequestContext::new(id).scope(future)
 }
 
-/// The id of the request that the running task works for, in handlers too, by either binding.
+/// Returns the current task's request id. It is also available in handlers, with either binding.
 pub fn request_id() -> Option<RequestId> {
     CURRENT.try_with(|context| context.id).ok()
 }

@@ -1,7 +1,7 @@
-//! A role's credential between processes: short-lived, signed with the cluster's key.
+//! Short-lived credentials that authenticate a role between processes, signed with the cluster key.
 //!
-//! A token, big endian: version (1 byte: 1) · role (1) · cluster (16) · node (16) · expiry in wall ms (8) · Ed25519
-//! signature over a fixed text and all before it (64).
+//! Token layout, big endian, with sizes in bytes: version (1, always 1) · role (1) · cluster (16) · node (16)
+//! · expiry in wall-clock ms (8) · Ed25519 signature over a fixed prefix and all preceding fields (64).
 
 use std::sync::Arc;
 
@@ -19,13 +19,12 @@ const VERSION: u8 = 1;
 const BODY_BYTES: usize = 1 + 1 + 16 + 16 + 8;
 const TOKEN_BYTES: usize = BODY_BYTES + SIGNATURE_BYTES;
 
-/// Why a credential is not taken.
+/// Why a credential was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// There is none.
     #[error("the call carries no cluster credential")]
     Missing,
-    /// Not the bytes of a credential, or of a newer version.
+    /// Not a valid credential, or one from a newer version.
     #[error("the cluster credential is malformed: are both of the same version of hay?")]
     Malformed,
     /// Not signed by the cluster's key.
@@ -36,12 +35,11 @@ pub enum CredentialError {
     /// Signed for another cluster.
     #[error("the cluster credential is another cluster's: give both the same file with --cluster-key")]
     OtherCluster,
-    /// Its time is over.
     #[error(
         "the cluster credential has expired: set the clocks of both machines right; they may differ by two hours"
     )]
     Expired,
-    /// No clock that is right has minted it.
+    /// Issued by a clock that is too far ahead.
     #[error(
         "the cluster credential is from the future: set the clocks of both machines right; they may differ by two hours"
     )]
@@ -55,7 +53,7 @@ impl From<CredentialError> for Failure {
 }
 
 impl ClusterKey {
-    /// A credential of `peer` that is good for [`CREDENTIAL_TTL`] from `now_ms`.
+    /// Issues a credential for `peer` that is valid for [`CREDENTIAL_TTL`] from `now_ms`.
     pub fn mint(&self, peer: Peer, now_ms: u64) -> Vec<u8> {
         let expires_ms = now_ms.saturating_add(CREDENTIAL_TTL.as_millis() as u64);
         let mut token = Vec::with_capacity(TOKEN_BYTES);
@@ -69,7 +67,7 @@ impl ClusterKey {
     }
 }
 
-/// What a token says that was signed with the cluster's key.
+/// The contents of a token whose signature has been verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Credential {
     peer: Peer,
@@ -78,14 +76,15 @@ pub(crate) struct Credential {
 }
 
 impl Credential {
-    /// Who holds it, at a time of the wall clock. It was minted by another machine's clock, which may be wrong by up to
-    /// [`CLOCK_SKEW_MAX`] (docs/design/consensus.md): a cluster must not stop for that.
+    /// Returns the holder if the credential is valid at wall-clock time `now_ms`. The issuer's clock may
+    /// differ by up to [`CLOCK_SKEW_MAX`], so that a wrong clock does not stop the cluster
+    /// (docs/design/consensus.md).
     pub(crate) fn holder(&self, now_ms: u64) -> Result<Peer, CredentialError> {
         let (skew_ms, ttl_ms) = (CLOCK_SKEW_MAX.as_millis() as u64, CREDENTIAL_TTL.as_millis() as u64);
         if now_ms >= self.expires_ms.saturating_add(skew_ms) {
             return Err(CredentialError::Expired);
         }
-        // One that was minted by a clock far ahead would be good for as much longer.
+        // Otherwise a credential from a clock far ahead would stay valid that much longer.
         if self.expires_ms > now_ms.saturating_add(ttl_ms).saturating_add(skew_ms) {
             return Err(CredentialError::TooEarly);
         }
@@ -93,7 +92,7 @@ impl Credential {
     }
 }
 
-/// Takes the credentials of one cluster.
+/// Verifies the credentials of one cluster.
 pub struct CredentialVerifier {
     cluster: ClusterId,
     public: PublicKey,
@@ -101,17 +100,17 @@ pub struct CredentialVerifier {
 }
 
 impl CredentialVerifier {
-    /// Of `cluster`, whose key's public half is `public`.
+    /// Creates a verifier for `cluster`, whose public key is `public`.
     pub fn new(cluster: ClusterId, public: PublicKey) -> Self {
         Self { cluster, public, known: Verified::default() }
     }
 
-    /// Who holds `token` at `now_ms` of the wall clock.
+    /// Verifies `token` at wall-clock time `now_ms` and returns its holder.
     pub fn verify(&self, token: &[u8], now_ms: u64) -> Result<Peer, CredentialError> {
         self.known(token)?.holder(now_ms)
     }
 
-    /// What `token` says, whether it is good now or not.
+    /// Checks the signature and cluster of `token`, but not its expiry.
     pub(crate) fn known(&self, token: &[u8]) -> Result<Arc<Credential>, CredentialError> {
         let credential = self.known.get(token, |token| self.decode(token))?;
         if credential.cluster != self.cluster { Err(CredentialError::OtherCluster) } else { Ok(credential) }
@@ -146,7 +145,7 @@ fn parse(token: &[u8]) -> Option<Credential> {
     })
 }
 
-/// Part of the token's format: never renumbered.
+/// These numbers are part of the token format and must never change.
 fn role_byte(role: Role) -> u8 {
     match role {
         Role::Master => 1,
@@ -191,7 +190,7 @@ mod tests {
             let token = key.mint(peer(role), NOW_MS);
             assert_eq!(verifier.verify(&token, NOW_MS), Ok(peer(role)));
             assert_eq!(verifier.verify(&token, NOW_MS + ttl_ms - 1), Ok(peer(role)));
-            // From the cache as well as from the signature.
+            // Expiry is also checked when the token is cached.
             assert_eq!(verifier.verify(&token, NOW_MS + ttl_ms), Err(CredentialError::Expired));
         }
     }

@@ -1,5 +1,5 @@
-//! What stands before a service on the wire: nothing of a message is read, let alone kept, for a caller whose credential is
-//! not good. The guard behind it comes too late for that: tonic has the whole message in memory before a handler runs.
+//! Checks a remote caller's credential before any of its message is read or buffered. The guard runs too late
+//! for that, because tonic reads the whole message into memory before it calls a handler.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -15,14 +15,15 @@ use tonic::server::NamedService;
 use super::carry::{self, Begin};
 use super::{Guard, Peer};
 
-/// The method that every service has, and no handler (`haystore/v1/carried.proto`).
+/// The multiplexing method, which every service has and the gate handles itself
+/// (`haystore/v1/carried.proto`).
 const CARRY: &str = "/Carry";
 
-/// Who the caller is, by its credential.
+/// Request extension that holds the authenticated caller.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verified(pub(super) Peer);
 
-/// A service that is reached by those only whose credential is good, by calls of their own or by a stream that they share.
+/// Wraps a service so that only authenticated callers reach it, by plain or multiplexed calls.
 #[derive(Clone)]
 pub struct Gate<S> {
     service: S,
@@ -31,7 +32,7 @@ pub struct Gate<S> {
 }
 
 impl<S> Gate<S> {
-    /// Puts `guard`'s eyes before `service`, whose calls `begin` begins that come by a shared stream.
+    /// Wraps `service`. `guard` verifies credentials, and `begin` dispatches multiplexed calls.
     pub(super) fn new(service: S, guard: Arc<Guard>, begin: Begin) -> Self {
         Self { service, guard, begin }
     }

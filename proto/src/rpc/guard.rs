@@ -1,4 +1,4 @@
-//! The server layer: nothing reaches a handler but through it.
+//! The server-side layer, which every call passes through before its handler.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
 use crate::limits::RPC_CALLS_MAX;
 
-/// Authenticates, permits, limits, times and traces the calls of services, by either binding.
+/// Authenticates, authorises, limits, times and traces calls, with either binding.
 pub struct Guard {
     verifier: CredentialVerifier,
     clock: SharedClock,
@@ -29,8 +29,8 @@ pub struct Guard {
     meters: ServerMeters,
 }
 
-/// Calls in work, each service for itself: one guard may stand before several in a process, and a crowd of readers
-/// must not keep a heartbeat out.
+/// Calls in flight, counted per service. One guard may cover several services in a process, and heavy read
+/// load must not block heartbeats.
 #[derive(Default)]
 struct InWork {
     volume: Arc<AtomicUsize>,
@@ -50,15 +50,16 @@ impl InWork {
     }
 }
 
-/// Who calls, and what came with the call.
+/// The caller's identity and request id.
 struct Caller {
     peer: Peer,
-    /// Only from the wire: within a process the caller's own context is in scope already.
+    /// Set only for remote calls. In process, the caller's own context is already in scope.
     request_id: Option<RequestId>,
 }
 
 impl Guard {
-    /// A guard that takes credentials of this key's cluster and [`RPC_CALLS_MAX`] calls of each service at once.
+    /// Creates a guard that accepts credentials signed by `key` and allows [`RPC_CALLS_MAX`] concurrent calls
+    /// per service.
     pub fn new(key: &ClusterKey, clock: SharedClock) -> Self {
         Self {
             verifier: CredentialVerifier::new(key.cluster(), key.public()),
@@ -69,7 +70,7 @@ impl Guard {
         }
     }
 
-    /// The same with another number of calls of each service at once.
+    /// Overrides the limit on concurrent calls per service.
     pub fn with_calls_max(self, calls_max: usize) -> Self {
         Self { calls_max, ..self }
     }
@@ -92,7 +93,7 @@ impl Guard {
         Ok(Caller { peer, request_id: id })
     }
 
-    /// Whose credential the headers of a call carry.
+    /// Verifies the credential in a call's headers and returns its holder.
     pub(super) fn verify(&self, headers: &HeaderMap) -> Result<(Peer, Arc<Credential>), Status> {
         let mut metadata = MetadataMap::with_capacity(1);
         if let Some(value) = headers.get(CREDENTIAL_KEY) {
@@ -102,7 +103,8 @@ impl Guard {
         Ok((self.holder(&credential)?, credential))
     }
 
-    /// Who holds `credential` now: it is looked at again for each call of a stream that carries many.
+    /// Returns the holder if `credential` is valid now. This is rechecked for each call on a multiplexed
+    /// stream.
     pub(super) fn holder(&self, credential: &Credential) -> Result<Peer, Status> {
         credential.holder(self.clock.wall_ms()).inspect_err(|_| count_stranger()).map_err(refused)
     }
@@ -113,7 +115,7 @@ impl Guard {
         self.verifier.known(&token).map_err(refused)
     }
 
-    /// All that is decided before the handler runs.
+    /// Performs all checks that precede the handler, and takes a permit.
     fn admit<Q: Payload>(&self, rpc: Rpc, request: &mut Request<Q>) -> Result<(Caller, Place), Status> {
         let caller = self.identify(request)?;
         permit(rpc, caller.peer)?;
@@ -169,8 +171,8 @@ impl Layer for Guard {
         let began = self.clock.monotonic();
         let reply = match self.admit(rpc, &mut request) {
             Ok((Caller { peer, request_id }, place)) => {
-                // At the usual level the span is off: for every call it would cost more than many of the calls, and each line of
-                // the log has the request's id by itself.
+                // The span is disabled at the default level. It would cost more than many calls do, and each
+                // log line already includes the request id.
                 let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = ?peer.role, node = %peer.node);
                 let call = async {
                     let reply = self.run(rpc, request, place, next).await;
@@ -215,7 +217,7 @@ fn overloaded(rpc: Rpc, max: usize) -> Status {
     to_status(Failure::new(ErrorCode::Overloaded, text))
 }
 
-/// Says what went wrong, and whose call it was where that is known.
+/// Logs a failed call, with its caller if known.
 fn report(rpc: Rpc, caller: Option<Peer>, status: &Status) {
     let failure = to_failure(status);
     let (service, method, code) = (rpc.service(), rpc.name(), failure.code.as_str());
@@ -274,7 +276,7 @@ mod tests {
         request
     }
 
-    /// Each call with each credential, as they come over connections.
+    /// Tries every method with every kind of credential, as remote calls present them.
     #[test]
     fn every_call_takes_a_credential_of_a_role_that_may() {
         const ROLES: [Role; 5] = [Role::Master, Role::VolumeServer, Role::Filer, Role::Gateway, Role::Admin];

@@ -1,7 +1,7 @@
-//! A `tonic::Streaming` over a stream of this process.
+//! Adapts an in-process stream to `tonic::Streaming` without encoding or copying.
 //!
-//! tonic's type can only be made from bytes and a decoder. So the item waits in a slot, the "bytes" are an empty gRPC
-//! frame that says that one is there, and the decoder takes it out of the slot: nothing is encoded or copied.
+//! tonic's type can be built only from bytes and a decoder. Each item is therefore put in a slot and
+//! announced by an empty gRPC frame, and the decoder takes it from the slot.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,12 +21,13 @@ use super::to_status;
 
 /// An uncompressed message of length 0.
 const EMPTY_FRAME: &[u8] = &[0; 5];
-/// What the buffer for frames needs; tonic's default would take 8 KiB for each stream.
+/// Enough for the empty frames. tonic's default would allocate 8 KiB per stream.
 const BUFFER_BYTES: usize = 16;
 
 type Slot<T> = Arc<Mutex<Option<T>>>;
 
-/// The stream as handlers take it. A message beyond the limit ends it with `too_large`, as on the wire.
+/// Wraps `stream` in the type that handlers take. An oversized message ends it with `too_large`, as for a
+/// remote call.
 pub fn in_process<T, S>(stream: S) -> Streaming<T>
 where
     T: Message + 'static,
@@ -56,7 +57,7 @@ where
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.stream).poll_next(cx) {
             Poll::Ready(Some(Ok(message))) => Poll::Ready(Some(self.place(message))),
-            // tonic takes a request that ends in Cancelled for one that ends well.
+            // tonic treats a request stream that ends with `Cancelled` as having ended normally.
             Poll::Ready(Some(Err(status))) if status.code() == Code::Cancelled => {
                 Poll::Ready(Some(Err(Status::aborted(status.message()))))
             }

@@ -1,4 +1,4 @@
-//! A layer around a service: the same code for every method and both bindings.
+//! Middleware for services, generic over all methods and both bindings.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,12 +17,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{BoxStream, Rpc, to_status};
 use crate::limits::RPC_ENVELOPE_BYTES;
 
-/// Bytes of one encoded message: its payload and what stands around it.
+/// Maximum size of an encoded message: the payload plus its envelope.
 pub const MESSAGE_BYTES_MAX: usize = RPC_MESSAGE_BYTES_MAX + RPC_ENVELOPE_BYTES;
 
-/// Something that happens around calls of any method.
+/// Middleware that wraps calls to any method.
 pub trait Layer: Send + Sync + 'static {
-    /// Runs `next` with `request`, or refuses to.
+    /// Calls `next` with `request`, or rejects the call.
     fn around<Q, R, F, Fut>(
         &self,
         rpc: Rpc,
@@ -53,7 +53,7 @@ impl<L: Layer> Layer for Arc<L> {
     }
 }
 
-/// Two layers as one: a service inside it boxes one future for each call, not one for each layer.
+/// Combines two layers, so that a service boxes one future per call instead of one per layer.
 pub(crate) struct Both<A, B>(pub(crate) A, pub(crate) B);
 
 impl<A: Layer, B: Layer> Layer for Both<A, B> {
@@ -74,20 +74,19 @@ impl<A: Layer, B: Layer> Layer for Both<A, B> {
     }
 }
 
-/// A service inside a layer; implements the service's trait.
+/// A service wrapped in a layer. It implements the service's trait.
 pub struct Layered<S: ?Sized, L> {
-    /// The service.
     pub inner: Arc<S>,
-    /// What is around it.
     pub layer: L,
 }
 
-/// What goes in or comes out of a method: a message or a stream of them.
+/// A method's request or reply: a message or a stream of messages.
 pub trait Payload: Send + Sized + 'static {
-    /// Bytes when encoded; 0 for a stream, whose messages are measured one by one.
+    /// Encoded size in bytes. 0 for a stream, whose messages are measured individually.
     fn size(&self) -> usize;
 
-    /// Ties the end of a call to the end of what it returned: a message has ended already.
+    /// Keeps the call in flight until the reply ends. A single message has already ended, so `watch` is
+    /// dropped.
     fn held(self, watch: Watch) -> Self {
         drop(watch);
         self
@@ -111,20 +110,20 @@ impl<T: Message + 'static> Payload for BoxStream<T> {
     }
 }
 
-/// What goes on for as long as a reply does.
+/// The permit and deadline of a call, which last as long as its reply.
 pub struct Watch {
     pub(crate) rpc: Rpc,
     pub(crate) place: Place,
     pub(crate) time_left: Option<Duration>,
 }
 
-/// One of a limited number of calls in work, given back when dropped.
+/// A permit for one call in flight, released on drop.
 pub(crate) struct Place(Arc<AtomicUsize>);
 
 impl Place {
-    /// A place, unless `max` are taken.
+    /// Takes a permit, or returns `None` if `max` are taken.
     pub(crate) fn take(taken: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
-        // Counted up first: two that race for the last place are both refused rather than both let in.
+        // Increment first and undo it on drop, so that racing callers cannot exceed the limit.
         let place = Self(taken.clone());
         (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(place)
     }
@@ -136,9 +135,9 @@ impl Drop for Place {
     }
 }
 
-/// A reply's stream that holds its call's place, ends at its deadline, and lets no oversized message through.
+/// A reply stream that holds its call's permit, ends at the deadline, and rejects oversized messages.
 struct Watched<T> {
-    /// Given up, the place with it, when it ends, whether its receiver drops it then or not.
+    /// Dropped with the permit as soon as the stream ends, even if the receiver keeps this wrapper.
     stream: Option<(BoxStream<T>, Place)>,
     sleep: Option<Pin<Box<Sleep>>>,
     rpc: Rpc,
@@ -166,7 +165,8 @@ impl<T: Message> Stream for Watched<T> {
     }
 }
 
-/// Refuses a message beyond the limit. On the wire tonic does; direct calls have only this.
+/// Rejects an oversized message. tonic does that for remote calls, but this is the only check for in-process
+/// calls.
 pub(crate) fn within_limit(rpc: Rpc, bytes: usize) -> Result<(), Status> {
     if bytes <= MESSAGE_BYTES_MAX {
         return Ok(());

@@ -1,7 +1,8 @@
-//! The signed token of a write lease: which volumes its holder may append to, under which epochs.
+//! The signed token of a write lease, which lists the volumes and epochs that its holder may append to.
 //!
-//! A token, big endian: version (1 byte: 1) · cluster (16) · expiry in wall ms (8) · number of volumes (2) · for each
-//! its id (4) and epoch (8) · Ed25519 signature over a fixed text and all before it (64).
+//! Token layout, big endian, with sizes in bytes: version (1, always 1) · cluster (16) · expiry in wall-clock
+//! ms (8) · number of volumes (2) · id (4) and epoch (8) of each volume · Ed25519 signature over a fixed
+//! prefix and all preceding fields (64).
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ const VERSION: u8 = 1;
 /// Why a token does not allow an append.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
-    /// Not the bytes of a token, or of a newer version.
+    /// Not a valid token, or one from a newer version.
     #[error("the write lease is malformed")]
     Malformed,
     /// Not signed by the cluster's key.
@@ -28,12 +29,10 @@ pub enum LeaseError {
     /// Signed for another cluster.
     #[error("the write lease is another cluster's")]
     OtherCluster,
-    /// It is for other volumes, or for another epoch of this one.
+    /// The lease covers other volumes, or another epoch of this one.
     #[error("the write lease does not allow appends to volume {volume} in epoch {epoch}")]
     NotCovered {
-        /// The volume appended to.
         volume: VolumeId,
-        /// The append's epoch.
         epoch: Epoch,
     },
 }
@@ -49,20 +48,19 @@ impl From<LeaseError> for Failure {
     }
 }
 
-/// What a token says.
+/// The contents of a lease token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseToken {
-    /// Whose it is.
     pub cluster: ClusterId,
     /// At most [`WRITE_LEASE_VOLUMES_MAX`].
     pub volumes: Vec<(VolumeId, Epoch)>,
-    /// When its holder should have another, in wall ms. Not a fence: epochs are. While no master can be reached,
-    /// an old token goes on being good for volumes whose epoch has not changed.
+    /// When the holder should renew the lease, in wall-clock ms. Epochs fence writers, not the expiry: while
+    /// no master is reachable, an expired token stays valid for volumes whose epoch has not changed.
     pub expires_ms: u64,
 }
 
 impl LeaseToken {
-    /// The signed bytes.
+    /// Encodes and signs the token.
     pub fn sign(&self, key: &ClusterKey) -> Bytes {
         let mut token = Vec::with_capacity(27 + self.volumes.len() * 12 + SIGNATURE_BYTES);
         token.push(VERSION);
@@ -79,13 +77,13 @@ impl LeaseToken {
         token.into()
     }
 
-    /// Whether it allows appends to `volume` in `epoch`.
+    /// Whether the lease allows appends to `volume` in `epoch`.
     pub fn covers(&self, volume: VolumeId, epoch: Epoch) -> bool {
         self.volumes.contains(&(volume, epoch))
     }
 }
 
-/// Takes the tokens of one cluster's masters. Remembers what it has verified: each lease is verified once.
+/// Verifies lease tokens issued by one cluster's masters. Results are cached, so each lease is verified once.
 pub struct LeaseVerifier {
     cluster: ClusterId,
     public: PublicKey,
@@ -93,18 +91,18 @@ pub struct LeaseVerifier {
 }
 
 impl LeaseVerifier {
-    /// Of `cluster`, whose masters sign with the private half of `public`.
+    /// Creates a verifier for `cluster`, whose masters' public key is `public`.
     pub fn new(cluster: ClusterId, public: PublicKey) -> Self {
         Self { cluster, public, known: Verified::default() }
     }
 
-    /// What `token` says, if the masters signed it. Its expiry is the caller's to look at.
+    /// Verifies and decodes `token`. This does not check the expiry.
     pub fn verify(&self, token: &[u8]) -> Result<Arc<LeaseToken>, LeaseError> {
         let lease = self.known.get(token, |token| self.decode(token))?;
         if lease.cluster != self.cluster { Err(LeaseError::OtherCluster) } else { Ok(lease) }
     }
 
-    /// Whether `token` allows an append to `volume` in `epoch`.
+    /// Checks that `token` allows an append to `volume` in `epoch`.
     pub fn check(&self, token: &[u8], volume: VolumeId, epoch: Epoch) -> Result<(), LeaseError> {
         let lease = self.verify(token)?;
         if lease.covers(volume, epoch) { Ok(()) } else { Err(LeaseError::NotCovered { volume, epoch }) }
@@ -196,7 +194,7 @@ mod tests {
         assert_eq!(verifier.verify(&lease().sign(&self::key(2))), Err(LeaseError::Forged));
         let other = LeaseToken { cluster: ClusterId::from_random(4), ..lease() };
         assert_eq!(verifier.verify(&other.sign(&key)), Err(LeaseError::OtherCluster));
-        // The same key signs credentials; a lease is none.
+        // The same key signs credentials, but a lease must not be accepted as one.
         let credentials = CredentialVerifier::new(key.cluster(), key.public());
         assert!(credentials.verify(&lease().sign(&key), 0).is_err());
     }

@@ -1,4 +1,5 @@
-//! Counters and histograms for each method. The handles are looked up once for each holder, at a method's first call.
+//! Per-method counters and histograms. Each instance looks up a method's metric handles once, on its first
+//! call.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -24,7 +25,7 @@ impl<T> PerRpc<T> {
     }
 }
 
-/// What a client layer counts.
+/// Metrics recorded by the client layer.
 #[derive(Default)]
 pub(crate) struct ClientMeters(PerRpc<Counter>);
 
@@ -36,7 +37,7 @@ impl ClientMeters {
     }
 }
 
-/// What a guard counts.
+/// Metrics recorded by the guard.
 #[derive(Default)]
 pub(crate) struct ServerMeters(PerRpc<Calls>);
 

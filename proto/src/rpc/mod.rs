@@ -1,8 +1,8 @@
-//! What every inner call crosses, whichever of the two bindings carries it.
+//! Transport, authentication and limits for internal calls, with either binding.
 //!
-//! A direct call runs on the caller's task: dropping the caller drops the handler at its next await. So no handler
-//! may hold a half-done commit in its own future: what must happen as a whole belongs to an owner task of the service,
-//! and the handler only awaits its answer.
+//! An in-process call runs on the caller's task, so dropping the caller drops the handler at its next await.
+//! A handler must therefore never hold a partial commit in its own future. Work that must be atomic belongs
+//! to an owner task of the service, and the handler only awaits the result.
 
 mod bindings;
 mod carry;
@@ -57,14 +57,14 @@ pub use sign::{Credentials, Sign, set_timeout};
 pub use status::{CODE_KEY, LEADER_KEY, leader_of, to_failure, to_status, with_leader};
 pub use unary::UnaryChannel;
 
-/// A stream of messages as handlers return it.
+/// The stream type that handlers return.
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// A volume server, by either binding.
+/// A volume service, in process or remote.
 pub type DynVolume = Arc<dyn Volume<ReadStream = BoxStream<ReadPart>>>;
-/// The filer, by either binding.
+/// A filer service, in process or remote.
 pub type DynFiler = Arc<dyn Filer>;
-/// The masters, by either binding.
+/// A master service, in process or remote.
 pub type DynMaster = Arc<
     dyn Master<
             HeartbeatStream = BoxStream<HeartbeatCommand>,
@@ -72,10 +72,10 @@ pub type DynMaster = Arc<
         >,
 >;
 
-/// The replicated groups of a process, by either binding.
+/// The Raft service of a process's groups, in process or remote.
 pub type DynRaft = Arc<dyn Raft<InstallSnapshotStream = BoxStream<RaftSnapshotAck>>>;
 
-/// What a part of the cluster may do depends on this.
+/// A cluster component's role, which determines the methods that it may call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
     /// Holds the volume map.
@@ -84,7 +84,7 @@ pub enum Role {
     VolumeServer,
     /// Holds metadata.
     Filer,
-    /// Speaks HTTP, and acts for principals.
+    /// Serves HTTP and acts for principals.
     Gateway,
     /// An operator's tool.
     Admin,
@@ -102,12 +102,10 @@ impl fmt::Display for Role {
     }
 }
 
-/// Who calls. A request extension: it is put there by the client layer within a process or by the server layer after it has verified
-/// a credential, and cannot cross the wire.
+/// The authenticated caller, stored as a request extension. The client layer inserts it for in-process calls,
+/// and the server layer after verifying a credential. Extensions are never sent over the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Peer {
-    /// In which role.
     pub role: Role,
-    /// Which server.
     pub node: NodeId,
 }

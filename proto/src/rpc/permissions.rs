@@ -1,4 +1,4 @@
-//! Which role may call what, and how long a call lives. What is not listed is refused.
+//! The roles that may call each method, and each method's time limit. Roles that are not listed are denied.
 
 use super::{Role, Rpc};
 
@@ -9,7 +9,7 @@ pub enum Lifetime {
     Call,
     /// A bulk stream: [`hay_common::limits::RPC_BULK_TIMEOUT`].
     Bulk,
-    /// A stream that lives as long as its connection. Its first answer is due as a small call's.
+    /// A stream that lasts as long as its connection. Its initial response has a small call's deadline.
     Lasting,
 }
 
@@ -18,21 +18,21 @@ use Role::{Admin, Filer, Gateway, Master, VolumeServer};
 /// The roles that may call `rpc`.
 pub fn roles(rpc: Rpc) -> &'static [Role] {
     match rpc {
-        // The filer packs small contents that came to it.
+        // The filer packs staged contents into volumes.
         Rpc::VolumeAppendBatch => &[Gateway, Filer],
         Rpc::VolumeAppend => &[Gateway],
-        // Volume servers append to each other as primary and replica, and copy from each other.
+        // Volume servers replicate appends to each other and copy needles for repair.
         Rpc::VolumeReplicateBatch | Rpc::VolumeReplicate => &[VolumeServer],
-        // The filer compares them with its records.
+        // The filer compares the needles with its metadata.
         Rpc::VolumeListNeedles => &[VolumeServer, Filer],
         Rpc::VolumeReadBatch | Rpc::VolumeRead => &[Gateway, VolumeServer, Filer],
         Rpc::VolumeVolumeStatus => &[Gateway, VolumeServer, Filer, Admin],
-        // On behalf of an operator. It costs time of the disk, and no needle that was not deleted.
+        // Requested by an operator. These jobs cost disk time but never remove a live needle.
         Rpc::VolumeChore => &[Gateway, Admin],
-        // What nobody refers to any more only the metadata know.
+        // Only the metadata shows which needles are unreferenced.
         Rpc::VolumeDeleteBatch => &[Filer],
 
-        // The filer takes principals only from gateways.
+        // Only gateways may act for a principal.
         Rpc::FilerWhoami
         | Rpc::FilerBegin
         | Rpc::FilerCommitBatch
@@ -57,7 +57,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerBackups
         | Rpc::FilerReadBackup => &[Gateway],
         Rpc::FilerFilerStatus | Rpc::FilerChangeFilers => &[Gateway, Admin],
-        // For the token that it writes into its directory: whoever is a filer could write it into the metadata itself.
+        // Registers the token that a filer writes to its directory. A filer could write it to the metadata
+        // anyway.
         Rpc::FilerBootstrap => &[Filer],
 
         Rpc::MasterHeartbeat => &[VolumeServer],
@@ -71,7 +72,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::MasterCreateVolumes
         | Rpc::MasterSealVolume => &[Gateway, Admin],
 
-        // Of these two, only the role that the named group belongs to: the receiver of the group looks.
+        // The receiver also checks that the caller has the role of the named group.
         Rpc::RaftAppendEntries
         | Rpc::RaftRequestVote
         | Rpc::RaftInstallSnapshot
@@ -81,11 +82,11 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
     }
 }
 
-/// How long a call of `rpc` may take.
+/// How long a call to `rpc` may take.
 pub fn lifetime(rpc: Rpc) -> Lifetime {
     match rpc {
         Rpc::VolumeAppend | Rpc::VolumeRead | Rpc::VolumeReplicate => Lifetime::Bulk,
-        // A snapshot takes as long as it takes; both ends give up when nothing moves.
+        // A snapshot transfer has no deadline. Both ends abort it if it stalls.
         Rpc::MasterHeartbeat | Rpc::MasterWatchVolumeMap | Rpc::RaftInstallSnapshot => Lifetime::Lasting,
         Rpc::VolumeAppendBatch
         | Rpc::VolumeReadBatch
@@ -150,8 +151,8 @@ mod tests {
         include_str!("../../proto/haystore/v1/raft.proto"),
     ];
 
-    /// (service, method, whether a stream goes either way), read from the .proto files themselves. `Carry` is left out: what counts is
-    /// what it carries.
+    /// Parses the .proto files into (service, method, whether either direction streams). `Carry` is omitted,
+    /// because the calls that it multiplexes are checked individually.
     fn declared() -> Vec<(String, String, bool)> {
         let mut found = Vec::new();
         for text in PROTOS {
@@ -171,7 +172,7 @@ mod tests {
 
     #[test]
     fn every_declared_method_is_in_the_table() {
-        // In an order of its own: files stand before those that use them.
+        // Compare as maps, because `Rpc::ALL` lists imported files before the files that import them.
         let declared: BTreeMap<String, bool> = declared()
             .into_iter()
             .map(|(service, method, streams)| (format!("{service}{method}"), streams))

@@ -1,4 +1,5 @@
-//! Secrets that are kept where others might read: sealed under a key that follows from the cluster's, which is kept elsewhere.
+//! Encrypts secrets that are stored where others might read them. The encryption key is derived from the
+//! cluster key, which is stored elsewhere.
 //!
 //! ```text
 //! version (1) ‖ nonce (12) ‖ AES-256-GCM(secret) with its tag (16)
@@ -11,19 +12,20 @@ use super::cluster_key::ClusterKey;
 
 const VERSION: u8 = 1;
 
-/// Seals secrets of one purpose, and opens them.
+/// Encrypts and decrypts secrets for one purpose.
 pub struct Seals(Option<LessSafeKey>);
 
 impl ClusterKey {
-    /// For secrets of `purpose`. What is sealed for another one does not open.
+    /// Returns the cipher for `purpose`. It cannot decrypt secrets of another purpose.
     pub fn seals(&self, purpose: &str) -> Seals {
-        // A key of 32 bytes is one for AES-256.
+        // 32 bytes are always a valid AES-256 key.
         Seals(UnboundKey::new(&AES_256_GCM, &self.derive(purpose)).ok().map(LessSafeKey::new))
     }
 }
 
 impl Seals {
-    /// Seals a secret so that it opens only as that of `owner`: nobody can put one in another's place.
+    /// Encrypts `secret` and binds it to `owner`, so that it cannot be substituted for another owner's
+    /// secret.
     pub fn seal(&self, owner: &[u8], secret: &[u8], random: &dyn Random) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
@@ -34,12 +36,13 @@ impl Seals {
         });
         match done {
             Some(Ok(())) => [&[VERSION][..], &nonce, &sealed].concat(),
-            // AES-GCM fails for secrets of gigabytes alone. Nothing is kept then, rather than what anybody can read.
+            // AES-GCM fails only for inputs of many gigabytes. Return nothing rather than the plaintext.
             Some(Err(_)) | None => Vec::new(),
         }
     }
 
-    /// The secret of `owner`; `None` where this is not what was sealed for him, or by another cluster's key.
+    /// Decrypts the secret of `owner`. Returns `None` if it is invalid, or was encrypted for another owner or
+    /// cluster.
     pub fn open(&self, owner: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (&VERSION, rest) = sealed.split_first()? else { return None };
         let (nonce, rest) = rest.split_first_chunk::<NONCE_LEN>()?;

@@ -1,4 +1,4 @@
-//! The client layer: says who calls, for whom, and how long the caller waits.
+//! The client-side layer, which attaches the caller's identity, the request id and the timeout to each call.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,59 +17,60 @@ use super::permissions::{Lifetime, lifetime};
 use super::{Peer, RequestContext, Role, Rpc, request_id, to_failure, to_status};
 use crate::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
 
-/// Metadata that carries a credential.
+/// Metadata key of the credential.
 pub(crate) const CREDENTIAL_KEY: &str = "hay-credential-bin";
-/// Metadata that carries the request id.
+/// Metadata key of the request id.
 pub(crate) const REQUEST_ID_KEY: &str = "hay-request-id";
-/// Metadata that carries how long the caller waits.
+/// Metadata key of the caller's timeout.
 pub(crate) const TIMEOUT_KEY: &str = "hay-timeout-ms";
 
-/// How calls of this side are signed.
+/// The layer that attaches the caller's identity to outgoing calls.
 pub struct Sign {
     by: By,
     meters: ClientMeters,
 }
 
 enum By {
-    /// A request extension, which can't come from a connection.
+    /// A request extension, which a remote caller cannot forge.
     InProcess(Peer),
     /// A credential in the metadata.
     Wire(Credentials),
 }
 
 impl Sign {
-    /// For calls within the process, as `peer`.
+    /// Creates a layer for in-process calls as `peer`.
     pub fn in_process(peer: Peer) -> Self {
         Self { by: By::InProcess(peer), meters: ClientMeters::default() }
     }
 
-    /// For calls over connections.
+    /// Creates a layer for remote calls.
     pub fn wire(credentials: Credentials) -> Self {
         Self { by: By::Wire(credentials), meters: ClientMeters::default() }
     }
 }
 
-/// Names the time that the caller waits for the answer; without it the method's own limit holds.
+/// Sets how long the caller waits for the reply. The default is the method's own limit.
 pub fn set_timeout<T>(request: &mut Request<T>, timeout: Duration) {
     let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     request.metadata_mut().insert(TIMEOUT_KEY, MetadataValue::from(ms));
 }
 
-/// The caller's time in the metadata, in ms.
+/// Returns the caller's timeout from the metadata, in ms.
 pub(crate) fn timeout_ms(metadata: &MetadataMap) -> Option<u64> {
     metadata.get(TIMEOUT_KEY)?.to_str().ok()?.parse().ok()
 }
 
-/// The caller's time in the metadata, within the method's limit.
+/// Returns the caller's timeout, capped at `limit`.
 pub(crate) fn timeout(metadata: &MetadataMap, limit: Duration) -> Duration {
     timeout_ms(metadata).map_or(limit, |ms| Duration::from_millis(ms).min(limit))
 }
 
-/// `request` with the id of what the running task works for, as calls have it that take a stream of their own.
+/// Adds the current task's request id to the metadata, for calls that use their own stream.
 pub(crate) fn identified<T>(mut request: Request<T>) -> Request<T> {
     if let Some(mut id) = request_id().and_then(|id| id.to_string().parse::<MetadataValue<Ascii>>().ok()) {
-        // No secret, but it comes once: remembered by HTTP/2's compression, the ids would push out what comes with every call,
-        // and each new one be compared with all of them.
+        // The id is not secret, but marking it sensitive keeps it out of HTTP/2's header compression table.
+        // One-off ids would evict the headers that every call repeats, and each new id would be compared with
+        // all of them.
         id.set_sensitive(true);
         request.metadata_mut().insert(REQUEST_ID_KEY, id);
     }
@@ -97,11 +98,11 @@ impl Layer for Sign {
                 next(request).await
             }
             By::Wire(credentials) => {
-                // tonic would reset the connection's stream and say nothing of the size.
+                // tonic would reset the stream without reporting the size.
                 within_limit(rpc, request.get_ref().size())?;
                 let metadata = request.metadata_mut();
                 metadata.insert_bin(CREDENTIAL_KEY, credentials.current());
-                // The server keeps the deadline. This only ends calls to one that answers nothing at all.
+                // The server enforces the deadline. This timeout only ends calls to an unresponsive server.
                 let limit = timeout(metadata, lifetime(rpc).limit()) + RPC_CLIENT_GRACE;
                 match tokio::time::timeout(limit, next(request)).await {
                     Ok(reply) => reply.map_err(|status| named(rpc, credentials.role(), status)),
@@ -112,7 +113,7 @@ impl Layer for Sign {
     }
 }
 
-/// Says of a refused credential whose it was and who refused it, which nobody knows but here.
+/// Adds the caller's role and the called service to a credential error, since only the client knows both.
 fn named(rpc: Rpc, role: Role, status: Status) -> Status {
     if status.code() != Code::Unauthenticated {
         return status;
@@ -132,7 +133,7 @@ fn named(rpc: Rpc, role: Role, status: Status) -> Status {
 }
 
 impl Lifetime {
-    /// How long the call may take until it answers.
+    /// Time limit for the call's initial response.
     pub(crate) fn limit(self) -> Duration {
         match self {
             Self::Call | Self::Lasting => hay_common::limits::RPC_TIMEOUT,
@@ -141,7 +142,7 @@ impl Lifetime {
     }
 }
 
-/// A role's credential, minted anew before it expires.
+/// A role's credential, renewed before it expires.
 #[derive(Clone)]
 pub struct Credentials(Arc<Minting>);
 
@@ -149,12 +150,12 @@ struct Minting {
     key: Arc<ClusterKey>,
     peer: Peer,
     clock: SharedClock,
-    /// The token in use and when, on the wall clock in ms, it is replaced.
+    /// The current token and its renewal time in wall-clock ms.
     current: Mutex<Option<(MetadataValue<Binary>, u64)>>,
 }
 
 impl Credentials {
-    /// Credentials of `peer`, by the cluster's key.
+    /// Creates credentials for `peer`, signed with the cluster key.
     pub fn new(key: Arc<ClusterKey>, peer: Peer, clock: SharedClock) -> Self {
         Self(Arc::new(Minting { key, peer, clock, current: Mutex::new(None) }))
     }
@@ -169,7 +170,8 @@ impl Credentials {
         let half_ms = CREDENTIAL_TTL.as_millis() as u64 / 2;
         let mut current = current.lock();
         match &*current {
-            // A clock that went back a long way makes a token from the future: replaced too.
+            // The token is also replaced if the clock has jumped back, since it would then be from the
+            // future.
             Some((token, renew_ms)) if now_ms < *renew_ms && *renew_ms - now_ms <= half_ms => token.clone(),
             _ => {
                 let token = MetadataValue::from_bytes(&key.mint(*peer, now_ms));
@@ -213,7 +215,7 @@ mod tests {
         for part in ["the filer", "this gateway", "--cluster-key"] {
             assert!(failure.message.contains(part), "{part}: {}", failure.message);
         }
-        // A user without a token is another matter.
+        // A user's authentication error is passed through unchanged.
         let users = Failure::new(ErrorCode::Unauthenticated, "the bearer token is not known here");
         let status = named(Rpc::FilerBegin, Role::Gateway, to_status(users.clone()));
         assert_eq!(to_failure(&status), users);

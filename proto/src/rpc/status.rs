@@ -1,45 +1,46 @@
-//! Failures as gRPC statuses. The stable code travels as metadata beside gRPC's own, coarser one.
+//! Conversion between failures and gRPC statuses. The stable error code is sent as metadata alongside the
+//! coarser gRPC code.
 
 use hay_common::error::{ErrorCode, Failure};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-/// The metadata key of the stable code.
+/// Metadata key of the stable error code.
 pub const CODE_KEY: &str = "hay-code";
 
-/// The metadata key of the address of who leads, beside [`ErrorCode::NotLeader`].
+/// Metadata key of the leader's address, sent with [`ErrorCode::NotLeader`].
 pub const LEADER_KEY: &str = "hay-leader";
 
-/// `status`, and where the caller finds who leads.
+/// Adds the leader's address to `status`.
 pub fn with_leader(mut status: Status, address: &str) -> Status {
-    // An address that can't stand in metadata names nobody; the caller goes through its own list.
+    // An address that is invalid in metadata is omitted. The caller then tries its own list.
     if let Ok(address) = MetadataValue::try_from(address) {
         status.metadata_mut().insert(LEADER_KEY, address);
     }
     status
 }
 
-/// Where `status` says that the leader is.
+/// Returns the leader's address from `status`, if present.
 pub fn leader_of(status: &Status) -> Option<String> {
     let address = status.metadata().get(LEADER_KEY)?.to_str().ok()?;
     (!address.is_empty()).then(|| address.to_owned())
 }
 
-/// The status that carries `failure`.
+/// Converts `failure` to a gRPC status.
 pub fn to_status(failure: Failure) -> Status {
     let mut metadata = MetadataMap::with_capacity(1);
     metadata.insert(CODE_KEY, MetadataValue::from_static(failure.code.as_str()));
     Status::with_metadata(grpc_code(failure.code), failure.message, metadata)
 }
 
-/// The failure in `status`: with the code that [`to_status`] put there, or for a status of the transport's own with the
-/// nearest one.
+/// Converts `status` to a failure. Uses the code that [`to_status`] stored, or the nearest one for a
+/// transport error.
 pub fn to_failure(status: &Status) -> Failure {
     let code = match status.metadata().get(CODE_KEY) {
         Some(stable) => {
             stable.to_str().ok().and_then(ErrorCode::parse).unwrap_or_else(|| nearest(status.code()))
         }
-        // No handler's: h2 calls a connection that was reset in the middle of a call an internal error.
+        // Not from a handler: h2 reports a connection reset during a call as an internal error.
         None if status.code() == Code::Internal => ErrorCode::Unavailable,
         None => nearest(status.code()),
     };
@@ -93,20 +94,20 @@ fn grpc_code(code: ErrorCode) -> Code {
     }
 }
 
-/// For a status that no handler made: tonic's or the connection's.
+/// Maps the code of a status that came from tonic or the connection rather than a handler.
 fn nearest(code: Code) -> ErrorCode {
     match code {
-        // What a user may do, handlers say, and with a code of their own.
+        // Errors about a user's access come from handlers and carry a stable code.
         Code::Unauthenticated => ErrorCode::CredentialRefused,
         Code::PermissionDenied => ErrorCode::Forbidden,
         Code::InvalidArgument => ErrorCode::InvalidArgument,
         Code::NotFound => ErrorCode::NotFound,
-        // Of tonic's own, these mean a message beyond the limit.
+        // tonic uses this code for an oversized message.
         Code::OutOfRange => ErrorCode::TooLarge,
         Code::ResourceExhausted => ErrorCode::Overloaded,
-        // tonic answers its own time-outs with Cancelled; whether the call happened is not known.
+        // tonic reports its own timeouts as `Cancelled`. The call's outcome is unknown.
         Code::DeadlineExceeded | Code::Cancelled => ErrorCode::DeadlineExceeded,
-        // Unknown is what a broken connection gives.
+        // A broken connection yields `Unknown`.
         Code::Unavailable | Code::Unknown | Code::Aborted => ErrorCode::Unavailable,
         Code::DataLoss => ErrorCode::Corrupt,
         Code::Ok | Code::AlreadyExists | Code::FailedPrecondition | Code::Unimplemented | Code::Internal => {
@@ -143,7 +144,7 @@ mod tests {
         assert_eq!(to_failure(&Status::cancelled("Timeout expired")).code, ErrorCode::DeadlineExceeded);
         assert_eq!(to_failure(&Status::internal("h2 protocol error")).code, ErrorCode::Unavailable);
         assert_eq!(to_failure(&Status::unauthenticated("x")).code, ErrorCode::CredentialRefused);
-        // What tonic answers for a method that the service did not have yet.
+        // tonic returns this for a method that the service does not have.
         assert!(to_failure(&Status::unimplemented("")).message.contains("upgrade it"));
         let mut unknown_code = Status::internal("x");
         unknown_code.metadata_mut().insert(CODE_KEY, MetadataValue::from_static("from_the_future"));

@@ -1,4 +1,4 @@
-//! Connections between processes: how they are dialled and served.
+//! Client and server settings for connections between processes.
 
 use hay_common::limits::RPC_BULK_TIMEOUT;
 use tonic::codegen::http::uri::Authority;
@@ -10,7 +10,7 @@ use crate::limits::{
     RPC_STREAM_WINDOW_BYTES,
 };
 
-/// The connections to one peer: bulk streams must not stand before small calls.
+/// The connections to one peer. There are two, so that bulk streams cannot block small calls.
 #[derive(Debug, Clone)]
 pub struct Channels {
     /// For unary calls.
@@ -19,7 +19,7 @@ pub struct Channels {
     pub bulk: Channel,
 }
 
-/// An address that can't be dialled.
+/// An address that is not of the form `HOST:PORT`.
 #[derive(Debug, thiserror::Error)]
 #[error("{address:?} is not an address of the form HOST:PORT")]
 pub struct AddressError {
@@ -27,21 +27,22 @@ pub struct AddressError {
 }
 
 impl Channels {
-    /// Connections to `address` (`HOST:PORT`), opened at their first use and again whenever they break.
+    /// Creates connections to `address` (`HOST:PORT`). They open on first use and reconnect after a failure.
     pub fn lazy(address: &str) -> Result<Self, AddressError> {
         Ok(Self { small: UnaryChannel::lazy(address)?, bulk: endpoint(address)?.connect_lazy() })
     }
 }
 
-/// `HOST:PORT` and nothing else. What else a URL may hold would be called somewhere else than meant, for ever: no port is port
-/// 80.
+/// Parses exactly `HOST:PORT`. Other URL forms are rejected because they would silently reach the wrong
+/// endpoint; a missing port, for example, would mean port 80.
 pub(super) fn authority(address: &str) -> Result<Authority, AddressError> {
     let authority = address.parse::<Authority>().ok();
     let is_whole = |a: &Authority| a.port_u16().is_some() && !a.host().is_empty() && !address.contains('@');
     authority.filter(is_whole).ok_or_else(|| AddressError { address: address.to_owned() })
 }
 
-/// `address` (`HOST:PORT`) with the cluster's settings for streams, for whoever connects by other means than TCP.
+/// Returns an endpoint for `address` (`HOST:PORT`) with the cluster's stream settings. Public for callers
+/// that use a transport other than TCP.
 pub fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
     let bad = |_| AddressError { address: address.to_owned() };
     let endpoint = Endpoint::from_shared(format!("http://{}", authority(address)?)).map_err(bad)?;
@@ -56,9 +57,9 @@ pub fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
         .keep_alive_while_idle(true))
 }
 
-/// A server with the cluster's settings; services are added to it.
+/// Returns a server builder with the cluster's settings and no services.
 pub fn server() -> Server {
-    // A connection has no more streams than the guard lets in anyway; the rest waits in HTTP/2.
+    // Limit a connection to as many streams as the guard would admit. Further calls wait in HTTP/2.
     let streams_max = u32::try_from(RPC_CALLS_MAX).unwrap_or(u32::MAX);
     Server::builder()
         .tcp_nodelay(true)
@@ -70,5 +71,5 @@ pub fn server() -> Server {
         .http2_keepalive_timeout(Some(RPC_KEEPALIVE))
 }
 
-/// The keep-alive must find a dead peer long before a bulk stream's deadline does.
+/// The keepalive must detect a dead peer long before a bulk stream's deadline.
 const _: () = assert!(RPC_KEEPALIVE.as_secs() * 4 < RPC_BULK_TIMEOUT.as_secs());

@@ -1,6 +1,8 @@
-//! The connection that unary calls take: HTTP/2 as gRPC wants it, with nothing between the caller and the socket but the task
-//! that reads and writes. tonic's own channel hands each call on to a task, that one to another, and the answer comes back
-//! by a third, which costs more than the rest of a small call. Most small calls share a stream on it, too (`carry`).
+//! A lightweight gRPC channel for unary calls, with only the I/O task between the caller and the socket.
+//!
+//! tonic's channel passes each call through two tasks and its reply through a third, which costs more than
+//! the rest of a small call. Most small calls are also multiplexed on one stream of this channel (see
+//! `carry`).
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -34,31 +36,31 @@ use crate::limits::{
     RPC_STREAM_WINDOW_BYTES, RPC_UNPACED_BYTES_MAX,
 };
 
-/// A connection for unary calls, opened at the first one and again whenever it breaks. Clones share it.
+/// A connection for unary calls. It opens on first use and reconnects after a failure. Clones share it.
 #[derive(Clone)]
 pub struct UnaryChannel(Arc<Inner>);
 
 struct Inner {
     authority: Authority,
     open: Box<dyn Fn() -> BoxFuture<'static, Result<Connected, Status>> + Send + Sync>,
-    /// The connection in use, or on its way.
+    /// The connection that is open or being opened.
     current: Mutex<Option<Opening>>,
 }
 
-/// Goes on whoever waits for it, and serves all who do.
+/// A connection attempt, shared by all waiting callers. It continues if they stop waiting.
 type Opening = Shared<BoxFuture<'static, Result<Connected, Status>>>;
 
-/// A connection.
+/// Handles to an open connection.
 #[derive(Clone)]
 pub(super) struct Connected {
-    /// Takes calls with a stream of their own.
+    /// Starts calls that use their own stream.
     pub(super) requests: SendRequest<Bytes>,
-    /// Takes what carries others.
+    /// Registers multiplexed streams with the connection's task.
     pub(super) carriers: mpsc::Sender<Carrier>,
 }
 
 impl Connected {
-    /// Where it has ended an error.
+    /// Waits until the connection accepts a request. Fails if it has closed.
     async fn ready(self) -> Result<Self, h2::Error> {
         Ok(Self { requests: self.requests.ready().await?, carriers: self.carriers })
     }
@@ -71,7 +73,7 @@ impl std::fmt::Debug for UnaryChannel {
 }
 
 impl UnaryChannel {
-    /// To `address` (`HOST:PORT`) over TCP.
+    /// Creates a channel to `address` (`HOST:PORT`) over TCP.
     pub fn lazy(address: &str) -> Result<Self, AddressError> {
         Self::dialling(address, |address| async move {
             let socket = TcpStream::connect(address).await?;
@@ -80,7 +82,7 @@ impl UnaryChannel {
         })
     }
 
-    /// The same over whatever `dial` makes of the address.
+    /// Creates a channel that opens its connections with `dial`.
     pub fn dialling<S, F>(
         address: &str,
         dial: impl Fn(String) -> F + Send + Sync + 'static,
@@ -94,17 +96,18 @@ impl UnaryChannel {
         Ok(Self(Arc::new(Inner { authority, open, current: Mutex::new(None) })))
     }
 
-    /// What takes a request now.
+    /// Returns a connection that is ready for a request.
     pub(super) async fn ready(&self) -> Result<Connected, Status> {
         let opening = self.current(None);
         match opening.clone().await?.ready().await {
             Ok(ready) => Ok(ready),
-            // It has ended since the last call, and nothing was sent over it.
+            // The connection has closed since the last call. Nothing was sent, so reconnecting is safe.
             Err(_) => self.current(Some(&opening)).await?.ready().await.map_err(broken),
         }
     }
 
-    /// The connection in use, or on its way; a new one where there is none but the one that has `ended`.
+    /// Returns the current connection or attempt. Starts a new attempt if there is none, it failed, or it is
+    /// `ended`.
     fn current(&self, ended: Option<&Opening>) -> Opening {
         let mut current = self.0.current.lock();
         let is_good = |known: &&Opening| {
@@ -114,12 +117,12 @@ impl UnaryChannel {
             return known.clone();
         }
         let opening = (self.0.open)().shared();
-        // Driven to its end whoever still waits: only then is a failure seen as one.
+        // Finish the attempt even if all callers stop waiting. Otherwise its failure would not be noticed.
         tokio::spawn(opening.clone());
         current.insert(opening).clone()
     }
 
-    /// `path` with this connection's other end before it.
+    /// Builds an absolute URI from `path` and the peer's address.
     pub(super) fn whole(&self, path: Uri) -> Result<Uri, Status> {
         let mut parts = path.into_parts();
         (parts.scheme, parts.authority) = (Some(Scheme::HTTP), Some(self.0.authority.clone()));
@@ -129,15 +132,17 @@ impl UnaryChannel {
     async fn send(self, request: Request<Body>) -> Result<Response<Reply>, Status> {
         let (mut head, mut body) = request.into_parts();
         head.uri = self.whole(head.uri)?;
-        // One message is one frame, or a few: it is in memory already, and goes out as fast as the other end takes it.
+        // The message is already in memory as one or a few frames, and is sent as fast as the peer accepts
+        // it.
         let mut part = next(&mut body).await?;
         let sent = self.ready().await?.requests.send_request(Request::from_parts(head, ()), false);
         let (reply, mut stream) = sent.map_err(broken)?;
         loop {
             let following = next(&mut body).await?;
             let (data, is_last) = (part.unwrap_or_default(), following.is_none());
-            // h2 keeps what it has been given as long as the socket takes nothing, though the caller has gone: no more than a
-            // little may wait there. Where the stream has ended, the answer says why.
+            // h2 buffers its input while the socket is blocked, even after the caller has gone, so only small
+            // parts are queued without waiting for capacity. If the stream has ended, the response gives the
+            // reason.
             let may = data.len() <= RPC_UNPACED_BYTES_MAX || has_room(&mut stream).await?;
             if !may || stream.send_data(data, is_last).is_err() || is_last {
                 break;
@@ -148,7 +153,7 @@ impl UnaryChannel {
     }
 }
 
-/// Waits until the connection takes some of the stream; false where that has ended.
+/// Waits until the stream has send capacity. Returns false if it has ended.
 async fn has_room(stream: &mut SendStream<Bytes>) -> Result<bool, Status> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
@@ -192,7 +197,7 @@ async fn open<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     tokio::time::timeout(RPC_CONNECT_TIMEOUT, opened).await.unwrap_or_else(late)
 }
 
-/// Ends a connection whose other end answers no ping, and with it the calls on it.
+/// Closes the connection, and fails its calls, when the peer stops answering pings.
 async fn end_when_silent(mut pings: PingPong, keepalive: Duration, connection: AbortHandle) {
     loop {
         tokio::time::sleep(keepalive).await;
@@ -202,7 +207,7 @@ async fn end_when_silent(mut pings: PingPong, keepalive: Duration, connection: A
     }
 }
 
-/// Whether the call arrived is not known.
+/// Converts a connection error. It is unknown whether the call reached the server.
 pub(super) fn broken(error: h2::Error) -> Status {
     Status::unavailable(format!("the connection broke: {error}"))
 }
@@ -221,7 +226,7 @@ impl Service<Request<Body>> for UnaryChannel {
     }
 }
 
-/// The body of an answer.
+/// A response body.
 pub struct Reply(RecvStream);
 
 impl http_body::Body for Reply {

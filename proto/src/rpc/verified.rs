@@ -1,4 +1,4 @@
-//! Tokens whose signatures were verified before: an Ed25519 verification costs more than many of the calls.
+//! Cache of verified tokens. An Ed25519 verification costs more than many calls do.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 
 use crate::limits::VERIFIED_TOKENS_MAX;
 
-/// By the SHA-256 of the token: how long a look-up takes says nothing about a token that is not known.
+/// Keyed by the token's SHA-256, so that lookup timing reveals nothing about the cached tokens.
 pub(crate) struct Verified<T>(Mutex<HashMap<[u8; 32], Arc<T>>>);
 
 impl<T> Default for Verified<T> {
@@ -18,7 +18,7 @@ impl<T> Default for Verified<T> {
 }
 
 impl<T> Verified<T> {
-    /// What `token` says, by `verify` unless it was verified before. Only what verified is kept.
+    /// Returns the cached contents of `token`, or calls `verify`. Only successful results are cached.
     pub(crate) fn get<E>(
         &self,
         token: &[u8],
@@ -30,7 +30,8 @@ impl<T> Verified<T> {
         }
         let verified = Arc::new(verify(token)?);
         let mut known = self.0.lock();
-        // Only holders of the key make entries, a few a minute; starting anew bounds it well enough.
+        // Only holders of the cluster key can add entries, a few per minute, so clearing a full cache is good
+        // enough.
         if known.len() >= VERIFIED_TOKENS_MAX {
             known.clear();
         }

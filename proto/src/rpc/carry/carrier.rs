@@ -1,4 +1,5 @@
-//! What takes calls to a connection and brings the answers back, in the task that drives the connection: so a call wakes that one only.
+//! Writes multiplexed calls to a connection and delivers their replies. This runs in the task that drives the
+//! connection, so a call wakes only that task.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::rpc::MESSAGE_BYTES_MAX;
 use crate::rpc::unary::broken;
 use crate::v1::{CarriedAnswer, CarriedTrailer};
 
-/// A connection and the streams on it that carry calls.
+/// Drives a connection and its multiplexed streams.
 pub(in crate::rpc) struct Driver<S> {
     connection: Connection<S, Bytes>,
     joining: mpsc::Receiver<Carrier>,
@@ -43,7 +44,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Future for Driver<S> {
             this.carriers.push(carrier);
         }
         loop {
-            // What came is handed on below; what is sent there goes out in the next round.
+            // Received data is delivered below. Data sent there is written in the next iteration.
             let connection = this.connection.poll_unpin(cx);
             let mut has_sent = false;
             this.carriers.retain_mut(|carrier| match carrier.poll(cx) {
@@ -64,15 +65,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Future for Driver<S> {
     }
 }
 
-/// One stream's end at the connection. When it goes, whoever waits for an answer is told.
+/// The connection side of one multiplexed stream. Dropping it fails all pending calls.
 pub(in crate::rpc) struct Carrier {
     traffic: Arc<Mutex<Traffic>>,
-    /// Says when the connection takes no new streams: the other end is about to go.
+    /// Used to detect that the connection accepts no new streams, which means that the peer is shutting down.
     requests: SendRequest<Bytes>,
     calls: SendStream<Bytes>,
     answers: RecvStream,
     frames: Frames,
-    /// Others who were about to call have had their turn.
+    /// Set after yielding once, so that other callers can join the next write.
     has_waited: bool,
 }
 
@@ -86,7 +87,7 @@ impl Carrier {
         Self { traffic, requests, calls, answers, frames: Frames::default(), has_waited: false }
     }
 
-    /// Ready when something was sent, or with why it ends.
+    /// Returns `Ready(Ok)` after sending data, or `Ready(Err)` with the reason why the stream ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         match self.receive(cx) {
             Ok(()) => self.send(cx),
@@ -107,7 +108,7 @@ impl Carrier {
         Ok(())
     }
 
-    /// Nobody waits any more for the answer of a call that was given up.
+    /// Delivers a reply to its caller. Replies to cancelled calls are discarded.
     fn hand_on(&self, answer: CarriedAnswer) {
         let CarriedAnswer { id, message, left, trailers } = answer;
         let mut traffic = self.traffic.lock();
@@ -131,7 +132,7 @@ impl Carrier {
         };
         let caller = traffic.callers.remove(&id);
         drop(traffic);
-        // It may have gone meanwhile.
+        // The caller may have been dropped in the meantime.
         let _ = caller.map(|caller| caller.answer.send(outcome));
     }
 
@@ -146,7 +147,7 @@ impl Carrier {
         if traffic.out.is_empty() {
             return Poll::Pending;
         }
-        // Where several call, those who are about to do so now go first, and all their calls in one write.
+        // With concurrent callers, yield once so that more calls can be batched into one write.
         if traffic.callers.len() > 1 && !std::mem::replace(&mut self.has_waited, true) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -171,22 +172,22 @@ impl Drop for Carrier {
         let callers = std::mem::take(&mut traffic.callers);
         traffic.out = BytesMut::new();
         drop(traffic);
-        // In the order of their calls, whoever runs this again.
+        // Callers fail in call order, which keeps runs deterministic.
         drop(callers);
     }
 }
 
-/// What the trailers of a call by itself would have said.
+/// Builds the status that a plain call would have returned in its trailers.
 fn status(trailers: Vec<CarriedTrailer>) -> Status {
     let mut headers = HeaderMap::new();
     for CarriedTrailer { name, value } in trailers {
         if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(&name), HeaderValue::from_maybe_shared(value))
         {
-            // What is beyond any limit says nothing that is needed.
+            // Trailers beyond the map's capacity are not needed.
             let _ = headers.try_append(name, value);
         }
     }
-    // Nobody reads them, and tonic panics where they are not base64.
+    // The details are unused, and tonic panics if they are not valid base64.
     headers.remove("grpc-status-details-bin");
     Status::from_header_map(&headers).unwrap_or_else(|| Status::unknown("a failure without a status"))
 }

@@ -1,4 +1,5 @@
-//! The callers' end: who calls writes into what goes out next, and sleeps until the carrier has the answer.
+//! Client side of call multiplexing. A caller appends its call to the send buffer and waits for the carrier
+//! to deliver the reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +25,11 @@ use crate::rpc::sign::{CREDENTIAL_KEY, timeout_ms};
 use crate::rpc::unary::{Connected, UnaryChannel, broken};
 use crate::v1::CarriedCall;
 
-/// What became of a call.
+/// The outcome of trying to multiplex a call.
 pub(in crate::rpc) enum Way<Q, R> {
-    /// It was carried with others.
+    /// The result of the multiplexed call.
     Shared(Result<Response<R>, Status>),
-    /// It has to take a stream of its own.
+    /// The call must use its own stream.
     Own(Request<Q>),
 }
 
@@ -36,21 +37,21 @@ pub(in crate::rpc) enum Way<Q, R> {
 #[derive(Clone)]
 struct Alone;
 
-/// Has the call take a stream of its own: whoever asks for much knows it before the server does, and a large answer would come in pieces
-/// among those of others.
+/// Makes the call use its own stream. A caller that expects a large reply knows that before the server does,
+/// and a multiplexed large reply would arrive in pieces between other replies.
 pub fn alone<T>(request: &mut Request<T>) {
     request.extensions_mut().insert(Alone);
 }
 
-/// The calls of one service over a connection.
+/// Multiplexes one service's calls over a connection.
 pub(in crate::rpc) struct Calls {
     channel: UnaryChannel,
-    /// Of the method that carries the others.
+    /// Path of the service's `Carry` method.
     path: &'static str,
     current: Mutex<Option<Current>>,
 }
 
-/// The stream in use, or on its way, and the credential that it was opened with.
+/// The stream that is open or being opened, and its credential.
 struct Current {
     credential: Option<HeaderValue>,
     opening: Opening,
@@ -61,7 +62,7 @@ type Opening = Shared<BoxFuture<'static, Result<Found, Status>>>;
 #[derive(Clone)]
 enum Found {
     Stream(Arc<Stream>),
-    /// The other end is older and has none, for as long as this connection lives.
+    /// The server is too old to support `Carry`. This is remembered until the connection closes.
     Nothing(SendRequest<Bytes>),
 }
 
@@ -82,7 +83,7 @@ impl Calls {
         Self { channel, path, current: Mutex::new(None) }
     }
 
-    /// Has `request` carried as a call of `method`, unless it or the other end is not made for that.
+    /// Sends `request` as a multiplexed call to `method`. Returns the request if it must use its own stream.
     pub(in crate::rpc) async fn carry<Q, R>(&self, method: &'static str, request: Request<Q>) -> Way<Q, R>
     where
         Q: Message,
@@ -121,7 +122,7 @@ impl Calls {
         }
         let credential = credential.cloned();
         let opening = open(self.channel.clone(), self.path, credential.clone()).boxed().shared();
-        // Driven to its end whoever still waits, like a connection.
+        // Finish opening the stream even if all callers stop waiting, as for a connection.
         tokio::spawn(opening.clone());
         current.insert(Current { credential, opening }).opening.clone()
     }
@@ -156,7 +157,8 @@ async fn open(
         let traffic = Arc::new(Mutex::new(Traffic { out, ..Traffic::default() }));
         let carrier = Carrier::new(traffic.clone(), requests, calls, answer.into_body());
         carriers.send(carrier).await.map_err(|_| gone())?;
-        // What comes in just as the connection goes would lie there, and nobody would tell its callers.
+        // A carrier queued just as the connection closes would never run, and its callers would never be
+        // notified.
         if carriers.is_closed() {
             return Err(gone());
         }
@@ -174,24 +176,24 @@ fn gone() -> Status {
     Status::unavailable("the connection broke; whether the call arrived is not known")
 }
 
-/// What callers and the carrier of a stream share.
+/// State shared between a stream's callers and its carrier.
 #[derive(Default)]
 pub(super) struct Traffic {
-    /// Calls on their way to the connection.
+    /// Encoded calls that have not been sent yet.
     pub(super) out: BytesMut,
-    /// By the ids of their calls.
+    /// Pending callers by call id.
     pub(super) callers: BTreeMap<u64, Caller>,
     last_id: u64,
-    /// It takes no further calls.
+    /// The stream accepts no further calls.
     pub(super) has_ended: bool,
-    /// To be woken when there is something to do.
+    /// Wakes the carrier when it has work.
     pub(super) carrier: Option<Waker>,
 }
 
-/// Who waits for an answer.
+/// A caller that is waiting for a reply.
 pub(super) struct Caller {
     pub(super) answer: oneshot::Sender<Result<Bytes, Status>>,
-    /// Of an answer that comes in pieces.
+    /// The pieces of a large reply received so far.
     pub(super) pieces: BytesMut,
 }
 
@@ -203,7 +205,7 @@ fn wake(mut traffic: MutexGuard<'_, Traffic>) {
     }
 }
 
-/// A stream, for as long as somebody calls or may call.
+/// Keeps a stream open while it has calls in flight or may get more.
 struct Stream(Arc<Mutex<Traffic>>);
 
 impl Drop for Stream {
@@ -214,7 +216,7 @@ impl Drop for Stream {
     }
 }
 
-/// A call that was carried. Dropped before its answer it is given up at the other end, too.
+/// A multiplexed call in flight. Dropping it before the reply cancels it on the server.
 struct Call {
     stream: Arc<Stream>,
     id: u64,
@@ -222,7 +224,7 @@ struct Call {
 }
 
 impl Call {
-    /// `None` where the stream takes no more.
+    /// Returns `None` if the stream has ended or its queue is full.
     fn begin<Q: Message>(stream: Arc<Stream>, method: &'static str, request: &Request<Q>) -> Option<Self> {
         let mut traffic = stream.0.lock();
         if traffic.has_ended || traffic.out.len() >= RPC_CARRIED_WAITING_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Messages on a gRPC stream: a byte that says whether it is compressed, its length in four (big endian), and the message.
+//! gRPC message framing: a one-byte compression flag, a four-byte big-endian length, and the message.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hay_common::limits::RPC_CARRIED_BYTES_MAX;
@@ -8,10 +8,10 @@ use tonic::Status;
 use crate::limits::RPC_ENVELOPE_BYTES;
 
 const HEAD_BYTES: usize = 5;
-/// What precedes field 2 where it has a length: `message`, in calls and in answers.
+/// Protobuf tag of length-delimited field 2, which is `message` in both calls and replies.
 const MESSAGE_KEY: u8 = 2 << 3 | 2;
 
-/// A message of whatever type, to be encoded.
+/// A type-erased message that can be encoded.
 pub(super) trait Encoded: Send {
     fn length(&self) -> usize;
     fn append_to(&self, out: &mut BytesMut);
@@ -23,7 +23,7 @@ impl<M: Message> Encoded for M {
     }
 
     fn append_to(&self, out: &mut BytesMut) {
-        // It fails where there is no room, and this grows.
+        // Encoding fails only for lack of space, and `BytesMut` grows.
         let _ = self.encode(out);
     }
 }
@@ -34,7 +34,7 @@ pub(super) fn put(out: &mut BytesMut, message: &impl Message) {
     message.append_to(out);
 }
 
-/// Appends `around` with `message` in it: that is encoded right where it goes out.
+/// Appends `around` with `message` as its field 2, which is encoded directly into `out`.
 pub(super) fn put_with(out: &mut BytesMut, around: &impl Message, message: &(impl Encoded + ?Sized)) {
     let length = message.length();
     put_head(out, around.encoded_len() + 1 + prost::length_delimiter_len(length) + length);
@@ -50,7 +50,8 @@ fn put_head(out: &mut BytesMut, length: usize) {
     out.put_u32(length as u32);
 }
 
-/// The messages in the data of a stream. Each gets memory of its own: what is kept of one must not keep all that came with it.
+/// Splits a stream's data into messages. Each gets its own allocation, so retaining part of one does not keep
+/// the whole receive buffer alive.
 #[derive(Default)]
 pub(super) struct Frames {
     data: Bytes,
@@ -59,13 +60,13 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    /// Takes what came next, once [`Frames::next`] has nothing more.
+    /// Adds received data. Call this only after [`Frames::next`] has returned `None`.
     pub(super) fn add(&mut self, data: Bytes) {
-        // At most a few bytes are left: a head that was cut in two.
+        // At most a few bytes remain, from a header that was split.
         self.data = if self.data.is_empty() { data } else { [self.data.as_ref(), &data].concat().into() };
     }
 
-    /// The next message that is there as a whole.
+    /// Returns the next complete message, if any.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.missing == 0 {
             let Some(&[is_compressed, a, b, c, d]) = self.data.first_chunk::<HEAD_BYTES>() else {

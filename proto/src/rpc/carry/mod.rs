@@ -1,6 +1,7 @@
-//! Small unary calls that share a stream, as `haystore/v1/carried.proto` says. On a stream of its own a small call costs several times
-//! its work: headers there and back, tasks, and wake-ups that wait for one another. Here those who call at the same time share all of
-//! that, down to the system calls.
+//! Multiplexes small unary calls on one stream, as specified in `haystore/v1/carried.proto`.
+//!
+//! On its own stream, a small call spends several times its actual work on headers, tasks and serial
+//! wake-ups. Concurrent multiplexed calls share that overhead, including the system calls.
 
 mod carrier;
 mod client;
@@ -15,5 +16,5 @@ pub(super) use client::{Calls, Way};
 pub(super) use server::{Begin, serve};
 
 const CONTENT_TYPE_GRPC: &str = "application/grpc";
-/// What a buffer of things to be sent begins with. It grows to what is sent at once, and is used again.
+/// Initial capacity of a send buffer. It grows to the size of a batch and is reused.
 const BUFFER_BYTES: usize = 16 * KIB;

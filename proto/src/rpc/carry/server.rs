@@ -1,5 +1,6 @@
-//! The server's end: the answer of `Carry` is a body that takes calls whenever it is asked for answers. So a peer that reads nothing is
-//! read no further, and calls that come together are answered together.
+//! Server side of call multiplexing. The response body of `Carry` reads calls whenever it is polled for
+//! replies. The server therefore stops reading from a peer that accepts no replies, and calls that arrive
+//! together are answered together.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -27,27 +28,28 @@ use crate::rpc::credential::Credential;
 use crate::rpc::{Guard, Peer, RequestId, set_timeout, with_request_id};
 use crate::v1::{CarriedAnswer, CarriedCall, CarriedTrailer};
 
-/// Begins a call of the method that is named, where the service has it.
+/// Starts a call to the named method. Returns `None` if the service has no such method.
 pub(in crate::rpc) type Begin = Arc<dyn Fn(&[u8], Arrived) -> Option<Work> + Send + Sync>;
 
-/// A call in work.
+/// A call in flight.
 pub(in crate::rpc) type Work = BoxFuture<'static, Answer>;
 
-/// What became of a call.
+/// The result of a call.
 pub(in crate::rpc) struct Answer {
     id: u64,
-    /// Encoded when there is room for it.
+    /// Encoded only when the send buffer has space.
     outcome: Result<Box<dyn Encoded>, Status>,
 }
 
-/// A call whose caller is known.
+/// An authenticated call.
 pub(in crate::rpc) struct Arrived {
     call: CarriedCall,
     peer: Peer,
 }
 
 impl Arrived {
-    /// Has `handle` answer it. To the service's guard it looks like a call within the process: by `peer`, and in the scope of its request.
+    /// Runs the call with `handle`. The service's guard sees it as an in-process call by `peer`, in the scope
+    /// of its request id.
     pub(in crate::rpc) fn run<Q, R, F>(self, handle: impl FnOnce(Request<Q>) -> F + Send + 'static) -> Work
     where
         Q: Message + Default + 'static,
@@ -68,14 +70,14 @@ impl Arrived {
             };
             Ok(Box::new(reply?.into_inner()) as Box<dyn Encoded>)
         };
-        // A handler that panics ends its own call, as it would on a stream of its own.
+        // A panicking handler fails only its own call, as it would on a separate stream.
         let caught = AssertUnwindSafe(reply).catch_unwind();
         let broken = || Err(Status::unavailable("the call broke; whether it happened is not known"));
         Box::pin(caught.map(move |outcome| Answer { id, outcome: outcome.unwrap_or_else(|_| broken()) }))
     }
 }
 
-/// Answers the calls that come in `calls` from whoever holds `credential`.
+/// Serves the calls in `calls` on behalf of the holder of `credential`.
 pub(in crate::rpc) fn serve(
     calls: Body,
     credential: Arc<Credential>,
@@ -101,22 +103,22 @@ pub(in crate::rpc) fn serve(
 }
 
 struct Served {
-    /// Until its end.
+    /// `None` once the request stream has ended.
     calls: Option<Body>,
     frames: Frames,
     credential: Arc<Credential>,
     guard: Arc<Guard>,
     begin: Begin,
-    /// Calls that were not answered at once.
+    /// Calls that did not complete inline.
     work: JoinSet<Answer>,
     handles: BTreeMap<u64, AbortHandle>,
-    /// Answers that go in pieces, one after the other, and what is left of the first.
+    /// Large replies, sent in pieces one reply at a time. `rest` is the remainder of the current one.
     large: VecDeque<(u64, Box<dyn Encoded>)>,
     rest: Option<(u64, Bytes)>,
     out: BytesMut,
-    /// Calls since others of the process had their turn.
+    /// Calls read since this task last yielded.
     taken: usize,
-    /// Others that may be about to answer have had theirs.
+    /// Set after yielding once, so that other finishing calls can join the next write.
     has_waited: bool,
 }
 
@@ -132,10 +134,11 @@ impl http_body::Body for Served {
         if let Err(status) = self.take(cx) {
             return Poll::Ready(Some(trailers(&status)));
         }
-        // Again: what was begun just now wakes nobody who has not asked since.
+        // Collect again: tasks spawned just now wake this body only if the set has been polled since.
         let is_late = self.collect(cx) || was_late;
         self.add_piece();
-        // Calls that waited for the same thing are done at the same time: their answers go in one write.
+        // Calls that waited for the same event finish together. Yield once so that their replies share a
+        // write.
         let waits = is_late && !self.work.is_empty() && !std::mem::replace(&mut self.has_waited, true);
         if !waits && !self.out.is_empty() {
             self.has_waited = false;
@@ -154,13 +157,13 @@ impl http_body::Body for Served {
 }
 
 impl Served {
-    /// What was begun earlier and is done. Whether there was any.
+    /// Queues the replies of finished tasks. Returns whether there were any.
     fn collect(&mut self, cx: &mut Context<'_>) -> bool {
         let mut any = false;
         while self.out.len() < RPC_CARRIED_BYTES_MAX
             && let Poll::Ready(Some(done)) = self.work.poll_join_next(cx)
         {
-            // Else it was given up.
+            // An error means that the call was cancelled.
             if let Ok(answer) = done {
                 self.handles.remove(&answer.id);
                 self.answer(answer);
@@ -170,7 +173,7 @@ impl Served {
         any
     }
 
-    /// Takes what calls there are, as long as there is room for answers.
+    /// Starts incoming calls while the send buffer has space for replies.
     fn take(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         while self.out.len() < RPC_CARRIED_BYTES_MAX {
             if self.taken >= RPC_CARRIED_TURN_MAX {
@@ -213,7 +216,8 @@ impl Served {
         let Some(mut work) = (self.begin)(&method, Arrived { call, peer }) else {
             return self.answer(Answer { id, outcome: Err(Status::unimplemented("")) });
         };
-        // Most reads are ready at once, and cost no task. One that is not is asked again by its own, which it then wakes.
+        // Most reads complete on the first poll and need no task. The no-op waker is safe because a pending
+        // call is polled again by its own task.
         if self.taken <= RPC_CARRIED_TRIED_MAX
             && let Poll::Ready(answer) = work.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         {
@@ -231,7 +235,7 @@ impl Served {
         }
     }
 
-    /// One piece at a time: other answers go in between.
+    /// Queues one piece of a large reply, so that other replies can be interleaved.
     fn add_piece(&mut self) {
         if self.rest.is_none() {
             self.rest = self.large.pop_front().map(|(id, reply)| {
@@ -251,7 +255,7 @@ impl Served {
 
 fn headers(status: &Status) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    // What can't stand in headers is left out, as it is on a stream of its own.
+    // Values that are invalid in headers are omitted, as for a plain call.
     let _ = status.add_header(&mut headers);
     headers
 }

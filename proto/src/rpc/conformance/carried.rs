@@ -1,4 +1,4 @@
-//! Calls that share a stream: what differs from those that have their own, and what must not.
+//! Tests of multiplexed calls: how they differ from plain calls, and where they must not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::v1::{
 
 const SHORT: Option<Duration> = Some(Duration::from_millis(50));
 
-/// A volume server on a port, told to stop by dropping `stop`.
+/// A volume server on a local port. Dropping `stop` shuts it down.
 struct Server {
     core: Arc<Core>,
     cluster: Cluster,
@@ -59,7 +59,7 @@ async fn serve<L: Layer>(layer: L, calls_max: usize) -> Server {
     Server { core, cluster, address, stop, task: tokio::spawn(async { serving.await.unwrap() }) }
 }
 
-/// A gateway's client of whoever listens there.
+/// Returns a client for `address` with the gateway role.
 fn client_of(cluster: &Cluster, address: &str) -> DynVolume {
     let (key, clock) = (cluster.key.clone(), cluster.clock.clone());
     let credentials = Credentials::new(key, Cluster::peer(Role::Gateway), clock);
@@ -71,7 +71,7 @@ impl Server {
         client_of(&self.cluster, &self.address)
     }
 
-    /// The stream as any gRPC client opens it, which takes no more than `window` bytes ahead.
+    /// Opens the `Carry` stream with a plain gRPC client whose flow-control window is `window` bytes.
     async fn carry(&self, window: u32) -> (mpsc::Sender<CarriedCall>, Streaming<CarriedAnswer>) {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
         let mut grpc = tonic::client::Grpc::new(endpoint.initial_stream_window_size(window).connect_lazy());
@@ -95,7 +95,7 @@ async fn ask(client: &DynVolume, timeout: Option<Duration>) -> Result<(), ErrorC
     reply.map(drop).map_err(|status| to_failure(&status).code)
 }
 
-/// Nothing around a handler.
+/// A layer that does nothing.
 struct Plain;
 
 impl Layer for Plain {
@@ -110,7 +110,7 @@ impl Layer for Plain {
     }
 }
 
-/// `ReadBatch` panics.
+/// A layer that panics on `ReadBatch`.
 struct Panics;
 
 impl Layer for Panics {
@@ -143,13 +143,13 @@ async fn a_call_that_is_given_up_ends_at_the_server() {
     let code = async || to_failure(&stage.ping(Caller::Role(Role::Filer), SHORT).await.unwrap_err()).code;
     assert_eq!(code().await, ErrorCode::Overloaded);
     first.abort();
-    // Its place is free: the next one hangs in it.
+    // The permit is released, so the next call is admitted and hangs.
     until("its end", async || code().await == ErrorCode::DeadlineExceeded).await;
     stage.control().release();
     until("a free place", async || stage.ping(Caller::Role(Role::Filer), None).await.is_ok()).await;
 }
 
-/// Hands on one connection after the other, each until `cut` changes.
+/// Proxies one connection at a time, each until `cut` changes.
 async fn relay(listener: TcpListener, to: String, mut cut: watch::Receiver<()>) {
     loop {
         let (mut near, _) = listener.accept().await.unwrap();
@@ -184,7 +184,7 @@ async fn all_calls_end_with_their_connection() {
         assert_eq!(to_failure(&status).code, ErrorCode::Unavailable);
         assert!(status.message().contains("not known"), "{status}");
     }
-    // Their handlers went with them, and the next call has another connection.
+    // The handlers were cancelled too, and the next call uses a new connection.
     until("free places", async || ask(&client, SHORT).await == Err(ErrorCode::DeadlineExceeded)).await;
     server.core.control.release();
     until("an answer", async || ask(&client, None).await.is_ok()).await;
@@ -239,7 +239,7 @@ async fn a_server_that_stops_answers_what_is_in_work_and_waits_for_nothing_else(
     until("the end of new calls", async || ask(&idle, SHORT).await == Err(ErrorCode::Unavailable)).await;
     server.core.control.release();
     last.await.unwrap();
-    // Both clients are still there, and their streams are not.
+    // The server exits although both clients still exist, because they have closed their streams.
     tokio::time::timeout(Duration::from_secs(60), server.task).await.expect("an end").unwrap();
     assert_eq!(ask(&busy, None).await, Err(ErrorCode::Unavailable));
 }
@@ -253,7 +253,7 @@ async fn any_client_may_open_the_stream_and_is_known_at_each_call() {
     assert_eq!((answer.id, answer.left, answer.trailers.len()), (7, 0, 0));
     assert!(VolumeStatusReply::decode(answer.message).unwrap().ready);
 
-    // A large answer comes in pieces, and lets others pass.
+    // A large reply arrives in pieces, interleaved with other replies.
     let bytes = 10 * RPC_CARRIED_BYTES_MAX;
     server.core.control.reply_bytes.store(bytes, Ordering::SeqCst);
     calls.send(status_call(8)).await.unwrap();
@@ -281,7 +281,7 @@ async fn any_client_may_open_the_stream_and_is_known_at_each_call() {
     assert_eq!(refused(others).await, ("7".into(), "forbidden".into()));
     let malformed = CarriedCall { message: Bytes::from_static(b"\xff"), ..status_call(12) };
     assert_eq!(refused(malformed).await.0, "13");
-    // The stream goes on, its credential does not.
+    // The credential expires while the stream stays open.
     server.cluster.clock.advance(CREDENTIAL_TTL + CLOCK_SKEW_MAX);
     assert_eq!(refused(status_call(13)).await, ("16".into(), "credential_refused".into()));
     drop(calls);
@@ -299,7 +299,7 @@ async fn who_reads_no_answers_is_read_no_further() {
         calls.send(status_call(id)).await.unwrap();
     }
     until("the first calls", async || control.entered.load(Ordering::SeqCst) > 2).await;
-    // However long it takes: this much is under way to the client and ready for it, and no more.
+    // However long the test waits, the server runs only as many calls as its buffers and the window can hold.
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(
         control.entered.load(Ordering::SeqCst) <= 20,
@@ -311,8 +311,8 @@ async fn who_reads_no_answers_is_read_no_further() {
     }
 }
 
-/// Accepts connections; notes which methods are called, in order; refuses all but `Carry`, and that one where it is `older`. Of an open
-/// stream nothing is read.
+/// A server that records the called methods in order and never reads a request body. It rejects every method
+/// except `Carry`, and `Carry` too if `older` is set.
 async fn deaf(listener: TcpListener, called: Arc<Mutex<Vec<String>>>, older: bool, calls_max: usize) {
     loop {
         let (socket, _) = listener.accept().await.unwrap();
@@ -333,7 +333,7 @@ async fn deaf(listener: TcpListener, called: Arc<Mutex<Vec<String>>>, older: boo
     }
 }
 
-/// A client of a [`deaf`] server, and what is called there.
+/// Returns a client of a [`deaf`] server and the list of methods called on it.
 async fn at_deaf(older: bool, calls_max: usize) -> (DynVolume, Arc<Mutex<Vec<String>>>, AbortOnDrop) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = client_of(&Cluster::new(), &listener.local_addr().unwrap().to_string());
@@ -364,7 +364,7 @@ async fn no_more_than_a_bound_waits_for_a_server_that_reads_nothing() {
         client.append_batch(Request::new(append)).await.map(drop)
     };
     let all = futures::future::join_all((0..CALLS).map(append));
-    // What is in the connection's own buffers is as much again at the very most.
+    // The connection's own buffers hold at most as much again.
     let carried = 2 * RPC_CARRIED_WAITING_BYTES_MAX / BYTES;
     tokio::select! {
         _ = all => panic!("most are never answered"),

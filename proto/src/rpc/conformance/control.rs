@@ -1,4 +1,4 @@
-//! What the checks tell a test core to do, and what it tells them.
+//! Lets the conformance checks control and observe a test service.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,19 +11,19 @@ use tonic::{Request, Status};
 
 use crate::rpc::{Peer, RequestId, request_id, to_status};
 
-/// Shared by a core and the checks.
+/// State shared by a test service and the checks.
 pub struct Control {
-    /// Whether handlers wait where they begin.
+    /// Whether handlers block on entry.
     hanging: watch::Sender<bool>,
-    /// Handlers that have begun.
+    /// Number of handlers that have started.
     pub entered: AtomicUsize,
-    /// Client streams that ended without their end message.
+    /// Number of client streams that closed without their end message.
     pub cut: AtomicUsize,
-    /// The next handler fails so.
+    /// The failure that the next handler returns.
     pub failure: Mutex<Option<Failure>>,
-    /// Replies are made this many bytes long.
+    /// Bytes of padding in each reply.
     pub reply_bytes: AtomicUsize,
-    /// Who called last, and for which request.
+    /// The last caller and its request id.
     pub seen: Mutex<Option<(Peer, Option<RequestId>)>>,
 }
 
@@ -49,7 +49,7 @@ impl Control {
         self.hanging.send_replace(false);
     }
 
-    /// What every handler of a test core does first.
+    /// Called first by every handler. Records the caller, then blocks or fails as configured.
     pub async fn enter<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let peer = request.extensions().get::<Peer>().copied();
         *self.seen.lock() = peer.map(|peer| (peer, request_id()));
@@ -62,13 +62,13 @@ impl Control {
         }
     }
 
-    /// As many bytes as a reply shall have beside what it says.
+    /// Returns the padding for a reply.
     pub fn padding(&self) -> Vec<u8> {
         vec![b'x'; self.reply_bytes.load(Ordering::SeqCst)]
     }
 }
 
-/// Waits until `done`. The bound only ends a test that would hang.
+/// Polls until `done` returns true. The limit only keeps a failing test from hanging.
 pub async fn until(what: &str, done: impl AsyncFn() -> bool) {
     for _ in 0..1000 {
         if done().await {

@@ -1,4 +1,5 @@
-//! What a small call costs on a stream that it shares, beside one on a stream of its own. It is told, never asserted:
+//! Measures the cost of a small call on a multiplexed stream and on its own stream. Results are printed, not
+//! asserted:
 //!
 //! `HAY_ROUNDS=9 cargo test --release -p hay-proto --lib what_a_small_call_costs -- --nocapture`
 
@@ -27,7 +28,7 @@ use crate::v1::{AppendBatchRequest, AppendItem, ReadBatchRequest, ReadItem};
 
 const KEY: Bytes = Bytes::from_static(b"a needle of 4 KiB");
 
-/// Has every answer come from a thread that answers all who wait at once, as those do that sync a log.
+/// Simulates group commit: a separate thread releases all waiting calls at once.
 struct Group(Option<mpsc::Sender<oneshot::Sender<()>>>);
 
 impl Group {
@@ -63,13 +64,13 @@ impl Layer for Group {
     }
 }
 
-/// Calls a second, and CPU time of both ends together for one.
+/// Calls per second, and the CPU time of client and server together per call.
 struct Cost {
     per_s: f64,
     cpu_us: f64,
 }
 
-/// A server and its client, each on a runtime of its own.
+/// A server and its client, each on its own runtime.
 struct Pair {
     client: Runtime,
     volume: DynVolume,

@@ -1,4 +1,4 @@
-//! The filer service.
+//! Conformance tests of the filer service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::v1::{
     ResolveBatchRequest, ResolveItem, Resolved, WhoamiReply, WhoamiRequest,
 };
 
-/// Paths in memory.
+/// A fake filer that keeps its paths in memory.
 #[derive(Default)]
 pub struct Core {
     control: Control,
@@ -309,7 +309,7 @@ async fn batches(stage: &Stage) {
     assert_eq!(stage.core.paths.lock().len(), 1, "a batch beyond the limit does nothing");
 }
 
-/// Every method that acts for a principal refuses every role but the gateway's.
+/// Methods that act for a principal reject every role except the gateway.
 async fn principals_come_from_gateways_alone(stage: &Stage) {
     for role in [Role::Master, Role::VolumeServer, Role::Filer, Role::Gateway, Role::Admin] {
         let client = stage.client(Caller::Role(role));
@@ -342,7 +342,7 @@ async fn principals_come_from_gateways_alone(stage: &Stage) {
     assert_eq!(permissions::roles(Rpc::FilerBegin), [Role::Gateway]);
 }
 
-/// All that holds for a filer service.
+/// Runs all checks of the filer service on one binding.
 async fn conformance(binding: Binding) {
     let stage = Arc::new(Stage::new(binding, CALLS_MAX).await);
     check(stage.clone()).await;

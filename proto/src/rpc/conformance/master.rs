@@ -1,4 +1,4 @@
-//! The master service.
+//! Conformance tests of the master service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::v1::{
     LeaseWriteRequest, VolumeMapReply, VolumeMapRequest, VolumeRecord, WatchVolumeMapRequest, WriteLease,
 };
 
-/// Acknowledges each report, and publishes each as a new version of the map.
+/// A fake master that acknowledges each report and publishes it as a new version of the map.
 pub struct Core {
     control: Control,
     versions: broadcast::Sender<u64>,
@@ -44,7 +44,7 @@ impl Master for Core {
         let versions = self.versions.clone();
         let commands = request.into_inner().map(move |report| {
             let sequence = report?.sequence;
-            // Nobody may be watching.
+            // Sending fails if there are no watchers.
             let _ = versions.send(sequence);
             let acknowledge = Acknowledge { sequence, ..Acknowledge::default() };
             Ok(HeartbeatCommand { command: Some(Command::Acknowledge(acknowledge)) })
@@ -147,7 +147,7 @@ impl Subject for Stage {
         &self.cluster
     }
 
-    /// `LeaseWrite` where a stranger is to be refused: everybody may ask for the status.
+    /// Uses `LeaseWrite` to test rejected roles, since every role may call `ClusterStatus`.
     async fn ping(&self, caller: Caller, timeout: Option<Duration>) -> Result<(), Status> {
         let client = self.client(caller);
         if self.core.control.padding().is_empty() {
@@ -158,7 +158,7 @@ impl Subject for Stage {
     }
 }
 
-/// Reports go up and commands come down one stream, each as it comes, for as long as both sides want.
+/// Reports and commands flow over one stream without buffering, for as long as both sides keep it open.
 async fn heartbeats_and_watchers(stage: &Stage) {
     let server = stage.client(Caller::Role(Role::VolumeServer));
     let (reports, received) = mpsc::channel(4);
@@ -181,7 +181,7 @@ async fn heartbeats_and_watchers(stage: &Stage) {
     assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
 }
 
-/// All that holds for a master service.
+/// Runs all checks of the master service on one binding.
 async fn conformance(binding: Binding) {
     let stage = Arc::new(Stage::new(binding, CALLS_MAX).await);
     check(stage.clone()).await;

@@ -1,5 +1,5 @@
-//! What holds for every service on all bindings. One function for each service runs the same checks on a direct call
-//! and over real connections; what all services share is in [`shared`].
+//! Conformance tests for every service on all bindings. One function per service runs the same checks in
+//! process and over real connections. Checks common to all services are in [`shared`].
 
 mod carried;
 mod control;

@@ -1,6 +1,7 @@
-//! The checks that are the same for every service: who may call, for how long, how much at once.
+//! Checks common to all services: authorisation, deadlines and limits.
 //!
-//! They use one unary method of each service, its ping, which a test core answers through its [`Control`].
+//! They call one unary method of each service, its "ping", which the test service answers as its [`Control`]
+//! specifies.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,16 +17,16 @@ use crate::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 use crate::rpc::credential::ClusterKey;
 use crate::rpc::{MESSAGE_BYTES_MAX, RequestContext, RequestId, Role, set_timeout, to_failure};
 
-/// What the shared checks need of a service.
+/// A service under test.
 pub trait Subject: Send + Sync + 'static {
     /// A role that may send the ping.
     const FRIEND: Role;
-    /// A role that may not.
+    /// A role that may not send the ping.
     const STRANGER: Role;
 
     fn control(&self) -> &Control;
     fn cluster(&self) -> &Cluster;
-    /// Sends the ping as `caller`; with `timeout` where there is one.
+    /// Sends the ping as `caller`, with an optional timeout.
     fn ping(
         &self,
         caller: Caller,
@@ -46,7 +47,7 @@ fn code(result: Result<(), Status>) -> ErrorCode {
     to_failure(&result.unwrap_err()).code
 }
 
-/// Calls at once that the shared checks expect of the guard.
+/// The guard's concurrency limit, as the shared checks expect it.
 pub const CALLS_MAX: usize = 8;
 
 pub async fn check<S: Subject>(subject: Arc<S>) {
@@ -68,7 +69,7 @@ async fn authenticates<S: Subject>(subject: &S) {
     let skew_ms = CLOCK_SKEW_MAX.as_millis() as u64;
     let good_ms = CREDENTIAL_TTL.as_millis() as u64 + skew_ms;
     let mut changed = key.mint(peer, NOW_MS);
-    // The byte of the role.
+    // Byte 1 is the role.
     changed[1] ^= 6;
     let other_key = ClusterKey::from_seed(key.cluster(), &[2; 32]).unwrap();
     let other_cluster = ClusterKey::from_seed(ClusterId::from_random(9), &[1; 32]).unwrap();
@@ -143,13 +144,13 @@ async fn refuses_overload<S: Subject>(subject: Arc<S>) {
     })
     .await;
     assert_eq!(code(subject.ping(Caller::Role(S::FRIEND), None).await), ErrorCode::Overloaded);
-    // Who may not call learns nothing of the load.
+    // An unauthorised caller learns nothing about the load.
     assert_eq!(code(subject.ping(Caller::Role(S::STRANGER), None).await), ErrorCode::Forbidden);
     subject.control().release();
     for call in hanging {
         call.await.unwrap().unwrap();
     }
-    // All places were given back, those of refused calls too.
+    // All permits were released, including those of rejected calls.
     for _ in 0..CALLS_MAX * 3 {
         subject.ping(Caller::Role(S::FRIEND), None).await.unwrap();
     }

@@ -1,4 +1,4 @@
-//! A service behind its guard, reached by one of the two bindings, as whatever caller.
+//! Test fixture: a guarded service that can be called through any binding and as any caller.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,31 +17,31 @@ use crate::rpc::{Credentials, Guard, Layer, Payload, Peer, Role, Rpc, Sign};
 
 pub const NOW_MS: u64 = 1_800_000_000_000;
 
-/// How calls travel.
+/// How calls reach the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Binding {
-    /// By a call.
+    /// In process.
     Direct,
-    /// Over loopback TCP, where small calls share a stream.
+    /// Over loopback TCP, with small calls multiplexed.
     Wire,
-    /// The same to a server that is older and knows no such stream: each call has its own.
+    /// Over loopback TCP to an older server without multiplexing, so each call has its own stream.
     Older,
 }
 
 pub const BINDINGS: [Binding; 3] = [Binding::Direct, Binding::Wire, Binding::Older];
 
-/// Who calls.
+/// The identity that a client presents.
 #[derive(Clone)]
 pub enum Caller {
-    /// A part of the cluster.
+    /// A cluster member with this role.
     Role(Role),
-    /// Somebody without a credential.
+    /// No credential.
     Nobody,
-    /// Somebody with these bytes for a credential.
+    /// These raw bytes as the credential.
     Token(Vec<u8>),
 }
 
-/// What the checks of one service share.
+/// The key and clock shared by one service's checks.
 pub struct Cluster {
     pub key: Arc<ClusterKey>,
     pub clock: Arc<ManualClock>,
@@ -72,7 +72,7 @@ impl Cluster {
     }
 }
 
-/// A client layer that sends whatever bytes as its credential.
+/// A client layer that sends arbitrary bytes as its credential.
 pub struct WithToken(pub Vec<u8>);
 
 impl Layer for WithToken {
@@ -100,7 +100,7 @@ pub async fn listen() -> (TcpListenerStream, String) {
     (TcpListenerStream::new(listener), address)
 }
 
-/// Defines the stage of one service.
+/// Defines the test fixture of one service.
 macro_rules! stage {
     ($stage:ident, $core:ty, $dyn:ty, $remote:ident, $serve:ident, $older:ty) => {
         pub struct $stage {
@@ -147,7 +147,7 @@ macro_rules! stage {
                 Self { core, cluster, binding, base, _server: server }
             }
 
-            /// The service as `caller` reaches it.
+            /// Returns a client that calls as `caller`.
             pub fn client(&self, caller: $crate::rpc::conformance::stage::Caller) -> $dyn {
                 use $crate::rpc::Layered;
                 use $crate::rpc::conformance::stage::{Caller, WithToken};
@@ -165,7 +165,7 @@ macro_rules! stage {
 }
 pub(crate) use stage;
 
-/// Ends a server's task with its stage.
+/// Aborts a server's task when its fixture is dropped.
 pub struct AbortOnDrop(pub tokio::task::JoinHandle<()>);
 
 impl Drop for AbortOnDrop {

@@ -1,4 +1,4 @@
-//! The volume service.
+//! Conformance tests of the volume service.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::v1::{
     ReadBatchRequest, ReadItem, ReadPart, ReadResult, VolumeStatusReply, VolumeStatusRequest,
 };
 
-/// Needles in memory.
+/// A fake volume server that keeps its needles in memory.
 #[derive(Default)]
 pub struct Core {
     pub control: Control,
@@ -105,7 +105,7 @@ impl Volume for Core {
 
     type ReadStream = BoxStream<ReadPart>;
 
-    /// The needle in parts of 1 MiB. Key `hang` never comes to its end.
+    /// Streams the needle in 1 MiB parts. The stream for the key `hang` never ends.
     async fn read(&self, request: Request<ReadItem>) -> Result<Response<BoxStream<ReadPart>>, Status> {
         self.control.enter(&request).await?;
         let hangs = request.get_ref().key.as_ref() == b"hang";
@@ -256,7 +256,7 @@ async fn small_calls(stage: &Stage) {
     assert_eq!(to_failure(&append(&client, vec![huge]).await.unwrap_err()).code, ErrorCode::TooLarge);
 }
 
-/// Only who knows what is referred to may have needles deleted.
+/// Only the filer, which knows what is referenced, may delete needles.
 async fn deletes(stage: &Stage) {
     append(&stage.gateway(), vec![item(b"old", Bytes::from_static(b"old"))]).await.unwrap();
     let before = stage.stored();
@@ -286,8 +286,8 @@ async fn streams(stage: &Stage) {
     assert_eq!(to_failure(&absent).code, ErrorCode::NotFound);
 }
 
-/// However a client stream ends without its end message: nothing is stored, and the sender is told where it still
-/// listens.
+/// A client stream that ends in any way without its end message stores nothing. The sender gets an error if
+/// it is still waiting.
 async fn cut_streams(stage: &Stage) {
     let client = stage.gateway();
     let before = stage.stored();
@@ -313,7 +313,8 @@ async fn cut_streams(stage: &Stage) {
     assert_eq!(send(&client, oversized).await, Err(ErrorCode::TooLarge), "a part is beyond the limit");
     cut(5).await;
 
-    // The sender is dropped in the middle. Over the wire the handler sees a cut; a direct one is dropped with it.
+    // Drop the sender midway. A remote handler sees an interrupted stream; an in-process handler is dropped
+    // with the sender.
     let entered = stage.core.control.entered.load(Ordering::SeqCst);
     let endless = begun().chain(stream::pending());
     let sender = {
@@ -337,7 +338,7 @@ async fn hanging_streams(stage: &Stage) {
     assert_eq!(to_failure(&parts.next().await.unwrap().unwrap_err()).code, ErrorCode::DeadlineExceeded);
     assert!(parts.next().await.is_none());
 
-    // A stream is in work until it is dropped.
+    // A stream holds its permit until it is dropped.
     let mut open = Vec::new();
     for _ in 0..CALLS_MAX {
         open.push(client.read(Request::new(read_item(b"hang"))).await.unwrap());
@@ -348,7 +349,7 @@ async fn hanging_streams(stage: &Stage) {
     until("free places", async || stage.ping(Caller::Role(Role::Filer), None).await.is_ok()).await;
 }
 
-/// All that holds for a volume service.
+/// Runs all checks of the volume service on one binding.
 async fn conformance(binding: Binding) {
     let stage = Arc::new(Stage::new(binding, CALLS_MAX).await);
     check(stage.clone()).await;

@@ -5,7 +5,7 @@ use tonic::codegen::http::HeaderMap;
 
 use super::*;
 
-/// Answers `calls` calls of each connection with what came, and closes it.
+/// Echoes `calls` calls on each connection, then closes it.
 async fn echo(listener: TcpListener, calls: usize, connections: Arc<AtomicUsize>) {
     loop {
         let (socket, _) = listener.accept().await.unwrap();
@@ -26,7 +26,7 @@ async fn echo(listener: TcpListener, calls: usize, connections: Arc<AtomicUsize>
             }));
         }
         connection.graceful_shutdown();
-        // Until the client has taken all answers.
+        // Drive the connection until the client has read all replies.
         while connection.accept().await.is_some() {}
         for answer in answers {
             answer.await.unwrap();
@@ -42,7 +42,7 @@ async fn listening(calls: usize) -> (UnaryChannel, Arc<AtomicUsize>) {
     (channel, connections)
 }
 
-/// Sends `bytes` bytes; how many come back.
+/// Sends `bytes` bytes and returns the number received.
 async fn call(channel: &UnaryChannel, bytes: usize) -> Result<usize, Status> {
     let body = Body::new(Once(Some(Bytes::from(vec![7; bytes]))));
     let mut reply = channel.clone().call(Request::post("/echo").body(body).unwrap()).await?.into_body();
