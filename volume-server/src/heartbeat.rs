@@ -1,6 +1,7 @@
-//! Reports to the masters, and does what they say. The volume server dials; the masters dial nobody.
+//! The heartbeat stream, which sends reports to the masters and receives their commands. The volume server
+//! always opens the connection.
 //!
-//! Every stream begins with all volumes; then come changes, each second or as soon as a command is done.
+//! Each stream starts with a full report. Changes follow every second, or as soon as a command completes.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::replicate::{Confirmation, Replication};
 use crate::server::{VolumeServerConfig, stopping};
 use crate::store::{Store, VolumeInfo};
 
-/// Between two tries to reach a master. Without end: a volume server has nothing better to do.
+/// The backoff for reconnecting to a master. The server retries forever.
 const RECONNECT: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(50),
@@ -45,7 +46,7 @@ enum Ended {
 }
 
 impl Ended {
-    /// Why the masters don't want this server at all; such a refusal does not pass by itself.
+    /// The reason, if the masters reject this server altogether. Such a rejection is not transient.
     fn refusal(&self) -> Option<String> {
         match self {
             Self::Refused(failure) if failure.code == ErrorCode::CredentialRefused || self.disowns() => {
@@ -55,22 +56,22 @@ impl Ended {
         }
     }
 
-    /// Whether the master that leads knows who this is, and takes it for nobody of its servers. One that does not take the
-    /// credential knows nothing: its clock may be wrong, and it need not lead.
+    /// Whether the leader authenticated this server and rejected it as a member of the cluster. A refused
+    /// credential does not count: that master may have a wrong clock, and may not be the leader.
     fn disowns(&self) -> bool {
         matches!(self, Self::Refused(failure) if failure.code.remedy() == Remedy::FixRequest)
     }
 }
 
-/// What others in this process learn from the heartbeat.
+/// Heartbeat state published to the rest of the process.
 pub(crate) struct Told {
     /// When a master last answered, on the monotonic clock.
     pub heard: watch::Sender<Option<Duration>>,
-    /// Why the masters refuse this server.
+    /// Why the masters reject this server, if they do.
     pub refused: watch::Sender<Option<String>>,
 }
 
-/// What is known of the masters' knowledge.
+/// The heartbeat task, which tracks what has been reported to the masters.
 pub(crate) struct Heartbeat {
     config: VolumeServerConfig,
     store: Arc<Store>,
@@ -79,10 +80,10 @@ pub(crate) struct Heartbeat {
     clock: SharedClock,
     random: SharedRandom,
     told: Told,
-    /// This run of the server.
+    /// A random id for this run of the server.
     instance: u128,
     sequence: u64,
-    /// As last reported on this stream.
+    /// The volumes as last reported on this stream.
     reported: HashMap<VolumeId, VolumeInfo>,
 }
 
@@ -100,7 +101,7 @@ impl Heartbeat {
         Self { config, store, replication, orders, clock, random, told, instance, sequence: 0, reported }
     }
 
-    /// Until `stopped` says so.
+    /// Runs until `stopped` is set.
     pub async fn run(mut self, master: DynMaster, mut stopped: watch::Receiver<bool>) {
         let mut attempt = 0;
         loop {
@@ -130,7 +131,7 @@ impl Heartbeat {
         let (reports, outgoing) = mpsc::channel(RPC_STREAM_DEPTH);
         self.orders.begin();
         let first = self.reports(true, &HashSet::new());
-        // Beside each other: a stream takes no more reports than it has room for before it is opened.
+        // Send and open concurrently: the first report may need more messages than the channel can buffer.
         let opened = async { tokio::join!(send(&reports, first), wire::open(master, outgoing)) };
         let opened = tokio::select! {
             () = stopping(stopped) => return Ended::Stopping,
@@ -147,7 +148,8 @@ impl Heartbeat {
         let (replication, orders) = (self.replication.clone(), self.orders.clone());
         loop {
             let due = tokio::select! {
-                // What has come before the clock: after a pause of this process both are there.
+                // Check for commands before the timer. After a process pause both are ready, and the master
+                // must not be taken for silent.
                 biased;
                 () = stopping(stopped) => return Ended::Stopping,
                 command = commands.next() => {
@@ -162,13 +164,12 @@ impl Heartbeat {
                         },
                     }
                 }
-                // A command is done, or a replica failed, or a volume is filled: the masters should not hear of it a
-                // second later.
+                // Report at once when a command completes, a replica fails or a fill ends.
                 named = orders.done() => self.reports(false, &named),
                 () = replication.news.notified() => self.reports(false, &HashSet::new()),
                 _ = ticks.tick() => {
-                    // Each report is answered. A master that is cut off or paused is not waited for as long as one waits
-                    // for a server: others may lead.
+                    // A master answers every report. Give up on a partitioned or paused master sooner than
+                    // the masters give up on a server, because there may be a new leader.
                     if self.clock.monotonic().saturating_sub(quiet_since) > HEARTBEAT_GONE {
                         return Ended::Silent;
                     }
@@ -181,7 +182,7 @@ impl Heartbeat {
         }
     }
 
-    /// Takes in what a command says; what needs the disk is done beside it. Gives whether everything is to be reported.
+    /// Handles a command, queueing any disk work. Returns whether a full report is due.
     fn obey(&mut self, command: Command) -> Result<bool, Ended> {
         self.replication.own_again();
         self.told.refused.send_if_modified(|refused| refused.take().is_some());
@@ -204,7 +205,7 @@ impl Heartbeat {
                 let left: Vec<Confirmation> =
                     confirmations.into_iter().filter(|said| self.replication.hear(said)).collect();
                 if !left.is_empty() && self.orders.give(Order::Confirm(left)).is_err() {
-                    // Nobody says it twice, but to a stream that begins.
+                    // Confirmations are repeated only on a new stream, so reconnect.
                     return Err(Ended::Behind);
                 }
                 return Ok(false);
@@ -218,8 +219,9 @@ impl Heartbeat {
         Ok(false)
     }
 
-    /// All volumes, or those that have changed and those in `named`: in as many messages as they need. Of a full report the
-    /// first says that it is one, and each that is full of volumes that others follow.
+    /// Builds a report of all volumes, or of those that changed or are in `named`, split into as many
+    /// messages as needed. Only the first message of a full report sets `full`. A message with the maximum
+    /// number of volumes signals that more follow.
     fn reports(&mut self, full: bool, named: &HashSet<VolumeId>) -> Vec<Report> {
         let infos = self.replication.infos();
         let digest = hay_common::model::volumes_digest(infos.iter().map(|i| (i.id, i.epoch, i.state)));
@@ -227,7 +229,7 @@ impl Heartbeat {
         let volumes = infos.iter().filter_map(|info| {
             let before = self.reported.get(&info.id);
             let is_due = full || named.contains(&info.id) || before != Some(info);
-            // The store counts since its start, a report since the last one.
+            // The store counts reads since startup, but a report carries the reads since the last report.
             let reads = info.reads.saturating_sub(before.map_or(0, |b| b.reads));
             is_due.then(|| VolumeInfo { reads, ..info.clone() })
         });
@@ -262,14 +264,15 @@ impl Heartbeat {
         }
     }
 
-    /// Those that are not there any more.
+    /// The volumes that have disappeared since the last report.
     fn gone(&self, infos: &[VolumeInfo]) -> Vec<VolumeId> {
         let there: HashSet<VolumeId> = infos.iter().map(|i| i.id).collect();
         self.reported.keys().copied().filter(|id| !there.contains(id)).collect()
     }
 }
 
-/// Parts of at most `max`. The last has fewer: that is how a master knows it.
+/// Splits `all` into parts of at most `max` items. The last part is always shorter, which is how the master
+/// recognizes it.
 fn parts<T>(mut all: Vec<T>, max: usize) -> Vec<Vec<T>> {
     let mut parts = Vec::with_capacity(1);
     loop {
@@ -283,7 +286,7 @@ fn parts<T>(mut all: Vec<T>, max: usize) -> Vec<Vec<T>> {
     }
 }
 
-/// To a master that takes them, each in its time.
+/// Sends the reports, with a timeout for each.
 async fn send(reports: &mpsc::Sender<Report>, due: Vec<Report>) -> Result<(), Ended> {
     for report in due {
         match tokio::time::timeout(HEARTBEAT_GONE, reports.send(report)).await {

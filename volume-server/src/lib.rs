@@ -1,8 +1,8 @@
-//! Volume servers: needles on disk, group commit, recovery, heartbeat.
+//! The volume server: needle storage, group commit, recovery and heartbeats.
 //!
-//! `store` keeps the volumes of one directory and knows nothing of the network; `server` is the core that the service
-//! trait is implemented for; `heartbeat` reports to the masters and `orders` does what they say; `chores` is what it does in the
-//! background; wire types stop in `grpc`.
+//! `store` manages the volumes of one directory and does no networking. `server` is the core that implements
+//! the service trait. `heartbeat` reports to the masters, and `orders` executes their commands. `chores` runs
+//! background jobs. Wire types stay in `grpc`.
 
 mod chores;
 mod grpc;

@@ -6,89 +6,95 @@ use hay_common::limits::{KIB, MIB, NEEDLE_BYTES_MAX, VOLUME_ROOM_BYTES};
 
 // ---- volumes ----
 
-/// No more than were written to it so far, or than these: volumes are made by the dozen while writers wait for one of them.
+/// A volume is zero-filled ahead by at most its written size, or by this much if that is more. Volumes are
+/// created by the dozen while writers wait for one of them.
 pub const ZERO_AHEAD_BYTES_FIRST: u64 = 4 * MIB as u64;
-/// Bytes of one group-committed append.
+/// Maximum size of one group commit.
 pub const APPEND_BATCH_BYTES_MAX: usize = 16 * MIB;
-/// Bytes of appends waiting for one volume.
+/// Maximum bytes of appends queued for one volume.
 pub const APPENDS_WAITING_BYTES_MAX: usize = 64 * MIB;
-/// Bytes that one step of zeroing ahead dirties: a sync of an append at the same time waits for no more than these.
+/// Bytes written by one step of zero-filling. A concurrent append's sync waits for at most this much.
 pub const ZERO_STEP_BYTES: u64 = 2 * MIB as u64;
-/// Bytes that the append streams of one volume server hold at once; further ones wait.
+/// Memory budget for the append streams of one server. Further streams wait.
 pub const APPEND_STREAMS_BYTES_MAX: usize = 64 * MIB;
-/// Of these, what is under way to one volume that other servers have too: while one of them is silent it is held for long, and
-/// must leave room for volumes without that server.
+/// The share of that budget for one replicated volume. An unresponsive replica ties it up for a long time, so
+/// some must remain for volumes on other servers.
 pub const APPEND_STREAMS_VOLUME_BYTES_MAX: usize = APPEND_STREAMS_BYTES_MAX / 2;
-/// A needle that had no room there would wait for ever.
+/// A needle larger than that share would wait forever.
 const _: () = assert!(NEEDLE_BYTES_MAX <= APPEND_STREAMS_VOLUME_BYTES_MAX);
-/// Bytes that the read streams of one volume server hold at once; further ones go on in smaller parts.
+/// Memory budget for the read streams of one server. Further streams use smaller parts.
 pub const READ_STREAMS_BYTES_MAX: usize = 64 * MIB;
-/// Bytes of a long needle that are read at a time: what is copied and summed is still in the CPU's cache when it is sent.
+/// The part size for reading a large needle. A part is still in the CPU cache when it is sent, after being
+/// copied and checksummed.
 pub const READ_PART_BYTES: usize = 256 * KIB;
-/// Buffers for such parts that a volume server keeps for the next ones.
+/// The number of part buffers that a server keeps for reuse.
 pub const READ_PARTS_SPARE: usize = 16;
-/// Bytes of needles and answers that the batched reads of one volume server hold at once; further ones wait.
+/// Memory budget for the needles and replies of one server's batched reads. Further batches wait.
 pub const READ_BATCHES_BYTES_MAX: usize = 64 * MIB;
-/// How often a volume of durability async is synced.
+/// The sync interval of a volume with async durability.
 pub const ASYNC_SYNC_EVERY: Duration = Duration::from_secs(1);
-/// Bytes of tail that are replayed at open before a checkpoint is written anew.
+/// Minimum growth of a volume since its last checkpoint before a new one is written. Opening the volume
+/// replays this tail.
 pub const CHECKPOINT_EVERY_BYTES: u64 = 256 * MIB as u64;
-/// A tail is so many times as long as the checkpoint that is written for it, but at most so many times the least tail.
+/// A checkpoint is due when the tail is this many times the checkpoint's size, capped at this many times
+/// `CHECKPOINT_EVERY_BYTES`.
 pub const CHECKPOINT_TAIL_FACTOR: u64 = 4;
-/// Bytes of a checkpoint that are read or written at a time, or those of one of its sections.
+/// Bytes of a checkpoint that are read or written at a time, unless one section is larger.
 pub const CHECKPOINT_PIECE_BYTES: usize = MIB;
-/// Bytes of cache of a needle index that is on disk, unless told otherwise.
+/// Default cache size of an on-disk needle index.
 pub const INDEX_CACHE_BYTES: usize = 4 * MIB;
-/// Needles that came to a volume or went since its index on disk was last written; they are in memory until then.
+/// Maximum insertions and removals per volume that are held in memory before the on-disk index is written.
 pub const INDEX_CHANGES_MAX: usize = 16 * 1_024;
-/// The same of a sealed volume: there are many more of them.
+/// Like `INDEX_CHANGES_MAX`, for a sealed volume. It is lower because most volumes are sealed.
 pub const INDEX_CHANGES_SEALED_MAX: usize = 1_024;
-/// Rows of an index on disk that are read at a time.
+/// Rows read at a time when scanning an on-disk index.
 pub const INDEX_SCAN_ROWS: usize = 4_096;
-/// A volume server sums up what it holds, and what its indexes take, this often.
+/// How often a server recomputes its totals of stored data and index size.
 pub const STORE_FIGURES_EVERY: Duration = Duration::from_secs(10);
-/// Threads that do blocking reads of one volume server.
+/// Maximum threads doing blocking reads on one server.
 pub const BLOCKING_READS_MAX: usize = 64;
 
 // ---- background work of volume servers ----
 
-/// Bytes that background work moves on one server's disk in a second, unless told otherwise.
+/// Default disk rate limit for one server's background jobs.
 pub const CHORE_BYTES_PER_S: u64 = 32 * MIB as u64;
-/// After a step of it the disk is left to others for at least so many times as long as the step took.
+/// After each step, a background job sleeps for at least this multiple of the step's duration.
 pub const CHORE_REST_FACTOR: u32 = 2;
-/// Volumes are looked at this often for work that is due.
+/// How often the volumes are checked for due background jobs.
 pub const CHORES_LOOK: Duration = Duration::from_secs(60);
-/// Work that could not be done is tried again by itself after this long, and then, unless it only found no room, after twice as long each time …
+/// The initial retry delay of a failed background job. It doubles with each failure, unless the job only
+/// lacked free space.
 pub const CHORE_AGAIN: Duration = Duration::from_secs(60);
-/// … but no later than this.
+/// The maximum retry delay of a failed background job.
 pub const CHORE_AGAIN_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Bytes that one step of a compaction reads, a needle apart.
+/// Bytes read by one compaction step, unless a single needle needs more.
 pub const COMPACT_STEP_BYTES: u64 = 4 * MIB as u64;
-/// Damaged places of a volume that its compaction mends from other replicas. With more it is a matter for a repair.
+/// Maximum corrupt locations that a compaction fixes from other replicas. A volume with more needs a repair.
 pub const COMPACT_DAMAGED_MAX: usize = 1_000;
-/// Every byte of a volume is read once in this time, unless told otherwise.
+/// Default interval between scrubs of a volume.
 pub const SCRUB_EVERY: Duration = Duration::from_secs(14 * 24 * 3600);
-/// After so many bytes it is written down how far that has come.
+/// A scrub saves its progress after this many bytes.
 pub const SCRUB_NOTE_BYTES: u64 = 64 * MIB as u64;
 
 // ---- replication ----
 
-/// A large needle has `REPLICATE_TIMEOUT` and the time that it takes at this rate, in bytes a second.
+/// The timeout for replicating a large needle is `REPLICATE_TIMEOUT` plus its transfer time at this rate.
 pub const REPLICATE_BYTES_PER_S_MIN: u64 = MIB as u64;
-/// Bytes that are read at a time where headers of needles are looked through.
+/// Bytes read at a time when scanning needle headers.
 pub const LIST_SCAN_BYTES: usize = 64 * KIB;
-/// A page of names ends after so long, wherever it is: on a slow disk each may cost a read, and whoever asked waits for a call.
+/// Time limit for building one page of names. On a slow disk each name may cost a read, and the caller is
+/// waiting for the reply.
 pub const LIST_PAGE_TIME: Duration = Duration::from_secs(2);
-/// Small needles that are copied by one call: on a slow disk each may cost two reads.
+/// Small needles copied per call. On a slow disk each may cost two reads.
 pub const FILL_BATCH_ITEMS: usize = 64;
-/// Volumes that one server fills at once; further ones wait for their masters to ask again.
+/// Concurrent fills per server. Further ones are skipped until the masters repeat the command.
 pub const FILLS_AT_ONCE: usize = 1;
-/// Above the reserve a fill leaves so much to writers; it is begun where it will leave [`VOLUME_ROOM_BYTES`], for they go on
-/// meanwhile.
+/// Free space above the reserve that a running fill leaves for writers. A fill starts only if it would leave
+/// [`VOLUME_ROOM_BYTES`], because writes continue meanwhile.
 pub const FILL_ROOM_LEFT_BYTES: u64 = VOLUME_ROOM_BYTES / 2;
-/// Bytes that a server copies in one second to fill volumes.
+/// The rate limit of a server's fills.
 pub const FILL_BYTES_PER_S: u64 = 64 * MIB as u64;
-/// A fill that failed is begun again after this long at most; the pause doubles from `HEARTBEAT_COMMAND_AGAIN` on.
+/// The maximum retry delay of a failed fill. The delay starts at `HEARTBEAT_COMMAND_AGAIN` and doubles.
 pub const FILL_AGAIN_MAX: Duration = Duration::from_secs(60);
-/// Needles that no source could give and that a fill remembers by name.
+/// Maximum number of unreadable needles that a fill tracks by name.
 pub const FILL_UNREAD_MAX: usize = 10_000;

@@ -1,5 +1,5 @@
-//! What masters tell this server to do with its disk, done one after the other beside the heartbeat: a slow disk must not
-//! make the server look dead.
+//! A queue for master commands that need the disk. They run one at a time outside the heartbeat task, so that
+//! a slow disk does not make the server look dead.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::replicate::{Confirmation, Fill, Member, Replication};
 use crate::server::stopping;
 use crate::store::StoreError;
 
-/// One thing to do.
+/// A queued command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Order {
     Create {
@@ -28,34 +28,36 @@ pub(crate) enum Order {
         volume: VolumeId,
         epoch: Epoch,
     },
-    /// Only begun in its turn: it takes long, and has a place of its own.
+    /// The queue only starts a fill. It takes long, so it runs as a separate task.
     Fill(Fill),
     Confirm(Vec<Confirmation>),
-    /// What could not be confirmed, once more.
+    /// Retries the confirmations that failed.
     Again,
 }
 
-/// More waits than a server may have before it.
+/// The queue is full.
 #[derive(Debug)]
 pub(crate) struct TooMany;
 
 #[derive(Default)]
 struct Waiting {
     orders: VecDeque<Order>,
-    /// What the map says of volumes where it could not be done. Tried again until it can: no master says it twice.
+    /// Confirmations that could not be applied. They are retried until they succeed, because masters do not
+    /// repeat them.
     failed: HashMap<VolumeId, Confirmation>,
-    /// Counts the streams: what one has said and is not done when it ends, the next says anew.
+    /// Numbers the heartbeat streams. Commands still pending when a stream ends are dropped, and the next
+    /// stream repeats them.
     stream: u64,
 }
 
 impl Waiting {
-    /// What comes next, and the stream that has said it.
+    /// Returns the next command and the number of the stream that sent it.
     fn take(&mut self) -> Option<(u64, Order)> {
         let order = self.orders.pop_front()?;
         Some((self.stream, order))
     }
 
-    /// Has what failed tried again in its turn: neither that nor what masters say keeps the other waiting for ever.
+    /// Queues a retry of the failed confirmations, so that neither retries nor new commands starve.
     fn try_again(&mut self) {
         if !self.failed.is_empty() && !self.orders.contains(&Order::Again) {
             self.orders.push_back(Order::Again);
@@ -63,12 +65,12 @@ impl Waiting {
     }
 }
 
-/// The orders of one server.
+/// The command queue of one server.
 pub(crate) struct Orders {
     replication: Arc<Replication>,
     waiting: Mutex<Waiting>,
     came: Notify,
-    /// Volumes to be named in the next report, done or not.
+    /// Volumes to include in the next report, whether or not their command succeeded.
     done: Mutex<HashSet<VolumeId>>,
     ended: Notify,
 }
@@ -84,17 +86,17 @@ impl Orders {
         })
     }
 
-    /// A stream begins: it says all anew that still holds.
+    /// Clears the queue when a new stream starts. The master repeats every command that still applies.
     pub fn begin(&self) {
         let mut waiting = self.waiting.lock();
         let stream = waiting.stream + 1;
         *waiting = Waiting { stream, ..Waiting::default() };
     }
 
-    /// To be done after what waits. What waits already is not done twice: masters say again what takes long.
+    /// Queues a command unless it is already queued: masters repeat commands that take long.
     ///
     /// # Errors
-    /// `TooMany`: it is not done.
+    /// Returns `TooMany` and drops the command if the queue is full.
     pub fn give(&self, order: Order) -> Result<(), TooMany> {
         let mut waiting = self.waiting.lock();
         if waiting.orders.contains(&order) {
@@ -109,19 +111,19 @@ impl Orders {
         Ok(())
     }
 
-    /// Waits until something was done, and gives the volumes that the masters should hear of.
+    /// Waits until a command finishes, and returns the volumes to report.
     pub async fn done(&self) -> HashSet<VolumeId> {
         self.ended.notified().await;
         std::mem::take(&mut *self.done.lock())
     }
 
-    /// Does what comes, until `stopped` says so.
+    /// Executes commands until `stopped` is set.
     pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         let mut again = tokio::time::interval(HEARTBEAT_COMMAND_AGAIN);
         again.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let next = tokio::select! {
-                // The clock before the orders, of which there may be no end.
+                // Check the timer first, so that a steady flow of commands cannot starve retries.
                 biased;
                 () = stopping(&mut stopped) => return,
                 _ = again.tick() => {
@@ -132,7 +134,7 @@ impl Orders {
             };
             let (stream, order) = next;
             let (own, stop) = (self.clone(), stopped.clone());
-            // Not broken off by the end of the server, which waits for what is being changed.
+            // Shutdown does not cancel this, but waits for the change to finish.
             let done = self.replication.store().blocking(move || own.carry_out(stream, order, stop));
             if done.await.is_err() {
                 tracing::error!("a master's command met a fault in the program");
@@ -164,20 +166,21 @@ impl Orders {
                 return confirmations.into_iter().for_each(|said| self.confirm(stream, said));
             }
             Order::Again => {
-                // Only now: what was said since may have taken its place.
+                // Take them only now, because later confirmations may have superseded some.
                 let failed = std::mem::take(&mut self.waiting.lock().failed);
                 return failed.into_values().for_each(|said| self.confirm(stream, said));
             }
         };
         match done {
             Ok(()) => tracing::info!(%volume, what, "done as a master said"),
-            // The report that follows shows that it was not done; the master says it again.
+            // The next report shows that the command had no effect, and the master repeats it.
             Err(error) => log(volume, what, &error),
         }
         self.done.lock().insert(volume);
     }
 
-    /// Takes in what the map says of a volume. One that was sealed while this server was away takes its epoch now, durably.
+    /// Applies a confirmation. A volume that was sealed while this server was down persists the new epoch
+    /// now.
     fn confirm(&self, stream: u64, said: Confirmation) {
         let volume = said.volume;
         let taken = self.replication.confirm(&said);
@@ -186,7 +189,7 @@ impl Orders {
             return;
         }
         match taken {
-            // What was said of it before is of no interest any more.
+            // This supersedes any earlier confirmation that failed.
             Ok(()) => drop(waiting.failed.remove(&volume)),
             Err(error) => {
                 waiting.failed.insert(volume, said);

@@ -1,4 +1,4 @@
-//! The core of a volume server: its store, who may append, its background tasks, its end.
+//! The core of a volume server: its store, lease checks, background tasks and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,44 +26,41 @@ use crate::orders::Orders;
 use crate::replicate::Replication;
 use crate::store::{Store, StoreConfig, StoreError};
 
-/// What a volume server is told.
+/// The configuration of a volume server.
 #[derive(Debug, Clone)]
 pub struct VolumeServerConfig {
-    /// Its volumes.
     pub store: StoreConfig,
-    /// Where other parts reach it.
+    /// The address at which other services reach this server.
     pub address: String,
-    /// Where it stands, for placement; empty where nobody said.
+    /// The server's rack, for replica placement. Empty if not set.
     pub rack: String,
-    /// Likewise.
+    /// The server's zone, for replica placement. Empty if not set.
     pub zone: String,
-    /// What its disk is: `hot`, `warm` or `cold`.
+    /// The storage tier of its disk: `hot`, `warm` or `cold`.
     pub tier: String,
 }
 
-/// What comes in from outside.
+/// The external dependencies of a volume server.
 pub struct Deps {
-    /// The disk.
     pub disk: SharedDisk,
-    /// The clock.
     pub clock: SharedClock,
-    /// Randomness, for ids.
+    /// Used to generate ids.
     pub random: SharedRandom,
-    /// The public half of the key that signs write leases.
+    /// The public key that verifies write leases.
     pub lease_key: PublicKey,
-    /// Reaches the masters as the volume server of that id, which is known only once its directory is open.
+    /// Creates the master client. It takes the server's id, which is known only after the directory is open.
     pub master: Box<dyn FnOnce(NodeId) -> DynMaster + Send>,
-    /// Reaches other volume servers as the volume server of that id.
+    /// Creates the clients for other volume servers, given this server's id.
     pub peers: Box<dyn FnOnce(NodeId) -> Peers + Send>,
 }
 
 /// Why a volume server did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its directory can't be used.
+    /// The data directory is unusable.
     #[error("the volumes can't be opened")]
     Store(#[source] StoreError),
-    /// A background thread is gone.
+    /// The thread that opened the store failed.
     #[error("a thread of the program failed while the volumes were opened")]
     Thread,
 }
@@ -75,20 +72,20 @@ pub struct VolumeServer {
     chores: Arc<Chores>,
     pub(crate) leases: LeaseVerifier,
     pub(crate) clock: SharedClock,
-    /// Bytes that append streams may hold.
+    /// Memory budget for append streams from writers.
     pub(crate) append_budget: Arc<Semaphore>,
-    /// Bytes that streams from other replicas may hold.
+    /// Memory budget for append streams from other replicas.
     pub(crate) replica_budget: Arc<Semaphore>,
-    /// Bytes that read streams may hold; those that get none read in parts.
+    /// Memory budget for read streams. A stream that gets none reads in small parts.
     pub(crate) read_budget: Arc<Semaphore>,
-    /// Bytes that batched reads may hold. Not those of the streams: whose readers may stall for minutes.
+    /// Memory budget for batched reads. It is separate because stream readers may stall for minutes.
     pub(crate) batch_budget: Arc<Semaphore>,
     /// When a master last answered, on the monotonic clock.
     heard: watch::Receiver<Option<Duration>>,
-    /// Why the masters refuse this server, where they do.
+    /// Why the masters reject this server, if they do.
     refused: watch::Receiver<Option<String>>,
     stop: watch::Sender<bool>,
-    /// A task that must go on until the server stops has ended.
+    /// Set when any of the server's long-running tasks has ended.
     ended: watch::Receiver<bool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -97,12 +94,12 @@ impl VolumeServer {
     /// Opens the directory, recovers its volumes and starts reporting to the masters.
     ///
     /// # Errors
-    /// A directory that is in use, another cluster's, or not whole.
+    /// Fails if the directory is in use, belongs to another cluster or is missing files.
     pub fn start(
         config: VolumeServerConfig,
         deps: Deps,
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
-        // Boxed: what runs from here is compiled with this crate, and not anew with every program that starts one.
+        // Box the future so that its code is compiled once, in this crate, instead of in every caller.
         Box::pin(Self::open(config, deps))
     }
 
@@ -149,25 +146,21 @@ impl VolumeServer {
         }))
     }
 
-    /// This server's id.
     pub fn node(&self) -> NodeId {
         self.store.node()
     }
 
-    /// The volumes, for tools in the same process.
+    /// The store, for tools in the same process.
     pub fn store(&self) -> &Arc<Store> {
         &self.store
     }
 
-    /// Its background work.
+    /// The background job scheduler.
     pub fn chores(&self) -> &Arc<Chores> {
         &self.chores
     }
 
-    /// Whether it can do its work.
-    ///
-    /// # Errors
-    /// Says what it lacks.
+    /// The readiness check. The error describes why the server is not ready.
     pub fn ready(&self) -> Result<(), String> {
         if *self.ended.borrow() {
             return Err("a task of this server has ended".to_owned());
@@ -186,19 +179,19 @@ impl VolumeServer {
         Ok(())
     }
 
-    /// Resolves when the server can't do its work any more, because one of its tasks has ended: by a fault, or because it
-    /// was told to stop. Without its heartbeat it would look dead to the masters and serve on for ever.
+    /// Resolves when one of the server's tasks has ended, by a failure or at shutdown. A server without its
+    /// heartbeat task would look dead to the masters but keep serving forever.
     pub fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut ended = self.ended.clone();
         async move {
-            // Without senders all have ended.
+            // An error means that all senders were dropped, so all tasks have ended.
             let _ = ended.wait_for(|ended| *ended).await;
         }
     }
 
-    /// Stops reporting, finishes the appends that wait, syncs and writes checkpoints. Repeatable.
+    /// Stops reporting, finishes queued appends, syncs and writes checkpoints. Idempotent.
     pub async fn shutdown(&self) {
-        // Without receivers the tasks have ended already.
+        // An error means that the tasks have already ended.
         let _ = self.stop.send(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
@@ -213,7 +206,7 @@ impl VolumeServer {
     }
 }
 
-/// A task whose end is told, however it ends.
+/// Spawns a task that sets `ends` when it finishes, even by a panic.
 fn spawn(ends: &watch::Sender<bool>, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     struct Ends(watch::Sender<bool>);
     impl Drop for Ends {
@@ -228,7 +221,7 @@ fn spawn(ends: &watch::Sender<bool>, task: impl Future<Output = ()> + Send + 'st
     })
 }
 
-/// Has the store do something that may block, at once and then this often, until the server stops.
+/// Runs `work` on a blocking thread immediately and then periodically, until the server stops.
 async fn repeat(every: Duration, store: Arc<Store>, mut stopped: watch::Receiver<bool>, work: fn(&Store)) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -244,8 +237,8 @@ async fn repeat(every: Duration, store: Arc<Store>, mut stopped: watch::Receiver
     }
 }
 
-/// Returns when the server stops, or is gone.
+/// Returns when the server stops or is dropped.
 pub(crate) async fn stopping(stopped: &mut watch::Receiver<bool>) {
-    // Its guard must not live on in a select.
+    // Drop the returned guard here, so that it is not held in a `select!`.
     let _ = stopped.wait_for(|stop| *stop).await;
 }

@@ -1,6 +1,8 @@
-//! The index of a volume as of one length of its file, so that opening replays only what came after.
+//! Checkpoints: a volume's index as of some file length, so that opening the volume replays only later
+//! records.
 //!
-//! Written and read shard by shard: neither needs memory for the whole, nor a lock on the index for long.
+//! A checkpoint is written and read one shard at a time, to avoid buffering the whole index or locking it for
+//! long.
 
 use std::ops::Range;
 
@@ -13,44 +15,43 @@ use crate::index::{CLASSES, ENTRY_BYTES, Entry, Lengths, place_of};
 use crate::{ALIGN_BYTES, Index, SUPERBLOCK_BYTES, Totals};
 
 const MAGIC: [u8; 8] = *b"HAYCHKPT";
-/// Version 1 was a draft, which no release has written.
+/// Version 1 was never released.
 const VERSION: u16 = 2;
 
-/// What a checkpoint is of.
+/// The header of a checkpoint, which identifies the data file and the length covered.
 ///
 /// ```text
 /// 0       8         10     12       16            32        40        48        752      1776
-/// | magic | version | zero | volume | incarnation | covered | garbage | lengths | counts | CRC32C of all before |
-/// lengths: the longest data of each of 176 classes (4 each); counts: entries of each of 256 shards (4 each)
+/// | magic | version | zero | volume | incarnation | covered | garbage | lengths | counts | CRC32C of the above |
+/// lengths: longest data in each of 176 classes (4 each); counts: entries in each of 256 shards (4 each)
 ///
-/// then for each shard: | entries (9 each) ... | CRC32C, seeded with incarnation, volume, covered and number of the shard |
-/// entry, big endian: | rest of the name's hash (4) | class of the length (1) | offset / 8 (4) |, in the order of these bytes
+/// per shard: | entries (9 each) ... | CRC32C, seeded with incarnation, volume, covered and shard number |
+/// entry, big endian, sorted by these bytes: | rest of name hash (4) | length class (1) | offset / 8 (4) |
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Which volume.
     pub volume: VolumeId,
-    /// Which writing of it: the checkpoint of another file is useless, not wrong.
+    /// The incarnation of the data file. A checkpoint of another incarnation is ignored, and is not
+    /// corruption.
     pub incarnation: Incarnation,
-    /// All records below this length of the file are in it, and were on disk before it was published.
+    /// All records below this file length are included, and were durable before the checkpoint was published.
     pub covered: u64,
-    /// Bytes of deleted needles below.
+    /// Bytes of deleted needles below `covered`.
     pub garbage: u64,
 }
 
-/// Why a checkpoint can't be used. The data file stands for itself: it is replayed from its start then.
+/// Why a checkpoint is unusable. The data file is then replayed from its first record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
-    /// Another kind of file.
+    /// The magic does not match.
     #[error("it is not a checkpoint")]
     NotACheckpoint,
-    /// A version that this program does not know.
     #[error("its format version is {0}, this program knows version {VERSION} only")]
     Version(u16),
-    /// A checksum, or a field, does not fit.
+    /// A checksum does not match, or a field is invalid.
     #[error("it is damaged")]
     Damaged,
-    /// Of another volume, or another writing of it.
+    /// The checkpoint belongs to another volume or incarnation.
     #[error("it belongs to another writing of the volume")]
     Foreign,
 }
@@ -65,25 +66,24 @@ impl From<Unfit> for CheckpointError {
     }
 }
 
-/// The bytes of one shard in the file.
+/// The location of one shard in the checkpoint file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Section {
     shard: usize,
-    /// From where to where.
     pub range: Range<u64>,
 }
 
 impl Checkpoint {
-    /// Bytes in front of the sections.
+    /// Size of the header, which precedes the sections.
     pub const HEAD_BYTES: usize = 48 + 4 * CLASSES + 4 * Index::SHARDS + 4;
 
-    /// Bytes of a checkpoint of so many needles.
+    /// Size in bytes of a checkpoint with `entries` needles.
     pub fn len_of(entries: usize) -> u64 {
         (Self::HEAD_BYTES + entries * ENTRY_BYTES + 4 * Index::SHARDS) as u64
     }
 
-    /// One shard as it stands on disk, and its number of entries. Needles beyond what the checkpoint covers are left out: they
-    /// were appended since it began. `None` where the shard is packed.
+    /// Encodes one shard and returns it with its entry count, or `None` if the shard is packed. Omits needles
+    /// at or beyond `covered`, which were appended after the checkpoint began.
     pub fn section(&self, index: &Index, shard: usize) -> Option<(Vec<u8>, u32)> {
         let mut out = Vec::new();
         for entry in index.entries(shard)?.filter(|entry| offset_of(entry) < self.covered) {
@@ -95,7 +95,8 @@ impl Checkpoint {
         Some((out, count))
     }
 
-    /// The head, once all sections are written; `counts` are theirs.
+    /// Encodes the header. `counts` holds the entry count of each section, so the sections must be encoded
+    /// first.
     pub fn head(&self, totals: &Totals, counts: &[u32]) -> Vec<u8> {
         let first = Head { own: [0; 2], volume: self.volume, incarnation: self.incarnation };
         let mut out = first.encode(MAGIC, VERSION);
@@ -108,7 +109,7 @@ impl Checkpoint {
         out
     }
 
-    /// All of the file. `None` where the index is packed.
+    /// Encodes the whole file. Returns `None` if the index is packed.
     pub fn encode(&self, index: &Index) -> Option<Vec<u8>> {
         let (mut sections, mut counts) = (Vec::new(), Vec::with_capacity(Index::SHARDS));
         for shard in 0..Index::SHARDS {
@@ -119,11 +120,8 @@ impl Checkpoint {
         Some([self.head(index.totals(), &counts), sections].concat())
     }
 
-    /// Reads the first [`Checkpoint::HEAD_BYTES`] of a file of `file_len` bytes, which must be of `volume` and `incarnation`.
-    /// Gives an index without needles, and where they are.
-    ///
-    /// # Errors
-    /// Another kind of file, another version, damage and another file's checkpoint are told apart.
+    /// Decodes the first [`Checkpoint::HEAD_BYTES`] of a file of `file_len` bytes, which must belong to
+    /// `volume` and `incarnation`. Returns the header, an empty index and the sections to load into it.
     pub fn decode(
         bytes: &[u8],
         file_len: u64,
@@ -135,10 +133,7 @@ impl Checkpoint {
         if is_ours { Ok(found) } else { Err(CheckpointError::Foreign) }
     }
 
-    /// The same of whatever volume.
-    ///
-    /// # Errors
-    /// All but `Foreign`.
+    /// Like `decode`, but accepts any volume and incarnation, so it never returns `Foreign`.
     pub fn decode_any(bytes: &[u8], file_len: u64) -> Result<(Self, Index, Vec<Section>), CheckpointError> {
         let (first, fields) = Head::decode(bytes.get(..Self::HEAD_BYTES).unwrap_or(bytes), MAGIC, VERSION)?;
         let (head, index, sections) = Self::fields(first, fields).ok_or(CheckpointError::Damaged)?;
@@ -165,24 +160,21 @@ impl Checkpoint {
         let fits = own == [0; 2]
             && (SUPERBLOCK_BYTES as u64..=VOLUME_BYTES_MAX).contains(&covered)
             && covered.is_multiple_of(ALIGN_BYTES as u64)
-            // Deleted needles count by bounds of their lengths, which are less than twice as long.
+            // Garbage is counted by length upper bounds, which are less than twice the real length.
             && garbage <= 2 * covered
             && lengths.are_possible();
         let head = Self { volume, incarnation, covered, garbage };
         fits.then(|| (head, Index::with_lengths(lengths), sections))
     }
 
-    /// Takes the needles of one section, whose bytes were read, into the index.
-    ///
-    /// # Errors
-    /// `Damaged`.
+    /// Verifies the bytes of one section and loads its entries into `index`.
     pub fn load(&self, section: &Section, bytes: &[u8], index: &mut Index) -> Result<(), CheckpointError> {
         let (body, crc) = bytes.split_last_chunk::<4>().ok_or(CheckpointError::Damaged)?;
         if crc32c::crc32c_append(self.seed(section.shard), body) != u32::from_le_bytes(*crc) {
             return Err(CheckpointError::Damaged);
         }
         let (entries, rest) = body.as_chunks::<ENTRY_BYTES>();
-        // The checksum has vouched for it; what no writer gives is a fault of the writer's all the same.
+        // The checksum matched, so an invalid entry means a bug in the writer. Reject it anyway.
         let places = SUPERBLOCK_BYTES as u64..self.covered;
         let fits =
             |entry: &Entry| places.contains(&offset_of(entry)) && usize::from(place_of(entry).0) < CLASSES;
@@ -190,7 +182,7 @@ impl Checkpoint {
         if is_loaded { Ok(()) } else { Err(CheckpointError::Damaged) }
     }
 
-    /// For the sums of a shard's entries: a section of another checkpoint never passes.
+    /// The seed of a section's checksum. It makes a section from another checkpoint fail verification.
     fn seed(&self, shard: usize) -> u32 {
         let seed = crc32c::crc32c(self.incarnation.as_bytes());
         let seed = crc32c::crc32c_append(seed, &self.volume.0.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Fields in a row, read and written without an index that could be wrong.
+//! Sequential encoding and decoding of fields, without slice indexing that could panic.
 
 /// Reads fixed fields from the front of a slice.
 pub(crate) struct Fields<'a>(pub &'a [u8]);
@@ -37,7 +37,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Writes fields into the front of a slice, which has room for them.
+/// Writes fields to the front of a slice, which must be large enough.
 pub(crate) struct Room<'a>(pub &'a mut [u8]);
 
 impl Room<'_> {
@@ -49,21 +49,20 @@ impl Room<'_> {
     }
 }
 
-/// Appends the CRC32C of all that stands in `bytes`.
+/// Appends the CRC32C of `bytes`.
 pub(crate) fn push_crc(bytes: &mut Vec<u8>) {
     let crc = crc32c::crc32c(bytes);
     bytes.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// What stands before a CRC32C at the end, if that fits.
+/// Verifies a trailing CRC32C and returns the bytes before it.
 pub(crate) fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     (crc32c::crc32c(body) == u32::from_le_bytes(*crc)).then_some(body)
 }
 
-/// Whether nothing but zeros stands there.
 pub(crate) fn all_zero(bytes: &[u8]) -> bool {
-    // Words first: most of what is asked about is a long run of zeros.
+    // Compare 16 bytes at a time: the input is usually a long run of zeros.
     let (words, rest) = bytes.as_chunks::<16>();
     words.iter().all(|w| u128::from_ne_bytes(*w) == 0) && rest.iter().all(|b| *b == 0)
 }

@@ -1,41 +1,38 @@
-//! The fields with which each file beside a volume begins, and what is compared before anything in it counts.
+//! The common header of a volume's companion files, and the checks made before a file's contents are trusted.
 //!
 //! ```text
 //! 0       8         10    12       16            32
 //! | magic | version | own | volume | incarnation | ...
 //! ```
 //!
-//! Magic and version stand there in every version to come, and so does the checksum at the end: an older program can then say
-//! that a file is newer, and does not take it for damaged.
+//! The magic, the version and the trailing checksum keep their positions in all future versions, so an older
+//! program can distinguish a newer file from a corrupt one.
 
 use hay_common::ids::{Incarnation, VolumeId};
 
 use crate::codec::{Fields, checked};
 
-/// What stands there.
+/// The header fields that follow the magic and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// Two bytes of which each kind of file makes its own use.
+    /// Two bytes whose meaning depends on the file type.
     pub own: [u8; 2],
-    /// Which volume.
     pub volume: VolumeId,
-    /// Which writing of it.
     pub incarnation: Incarnation,
 }
 
-/// Why a file can't be used, as far as all kinds have that in common.
+/// Decoding errors common to all file types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unfit {
-    /// Another magic.
+    /// The magic does not match.
     Kind,
-    /// Whole, but of another version.
+    /// The file is intact but has another version.
     Version(u16),
-    /// The checksum does not fit, or what it covers is too short.
+    /// The checksum does not match, or the checksummed part is too short.
     Damaged,
 }
 
 impl Head {
-    /// The beginning of a file.
     pub fn encode(&self, magic: [u8; 8], version: u16) -> Vec<u8> {
         let mut out = magic.to_vec();
         out.extend_from_slice(&version.to_le_bytes());
@@ -45,7 +42,7 @@ impl Head {
         out
     }
 
-    /// Reads it from bytes that end in their checksum; also gives the fields behind it.
+    /// Decodes the header from bytes that end with their checksum. Also returns the remaining fields.
     pub fn decode(bytes: &[u8], magic: [u8; 8], version: u16) -> Result<(Self, Fields<'_>), Unfit> {
         if !bytes.starts_with(&magic) {
             return Err(Unfit::Kind);

@@ -1,6 +1,7 @@
-//! The volume format: superblock, records, scan, replay, checkpoint, state, scrub and index. Bytes and memory only, no files.
+//! The volume format: superblock, records, scanning, replay, checkpoint, state file, scrub file and needle
+//! index. This crate does no I/O.
 //!
-//! `docs/formats/volume.md` describes the same for people. All numbers are little endian, keys big endian.
+//! `docs/formats/volume.md` describes the format. Numbers are little endian and keys are big endian.
 
 mod checkpoint;
 mod codec;

@@ -1,41 +1,40 @@
-//! Reading one needle's record: every checksum, and that it is the one asked for.
+//! Decodes one needle's record, verifying its checksums and its name.
 
 use hay_common::ids::{Cookie, NeedleKey};
 
 use crate::sums::{StoredSums, front_len};
 use crate::{HEADER_BYTES, Header, HeaderError, NeedleHeader, Seeds};
 
-/// Why the bytes read for a needle are not that needle.
+/// Why the bytes read are not the requested needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NeedleError {
-    /// The header can't be used.
+    /// The header is invalid.
     #[error("{0}")]
     Header(HeaderError),
-    /// A whole record, but of something else: what the index held was the hash of another name.
+    /// The header is valid but belongs to another record: a hash collision in the index.
     #[error("another record stands there")]
     Other,
-    /// Shorter than the header says.
+    /// The record is shorter than its header specifies.
     #[error("the record is cut short")]
     Short,
-    /// A checksum of the data does not fit.
+    /// A block checksum does not match.
     #[error("the data's checksum does not match")]
     Data,
 }
 
-/// The beginning of a needle's record, with what its data are checked by.
+/// The part of a needle's record before the data: the header and block checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Front<'a> {
-    /// Its header.
     pub needle: NeedleHeader,
-    /// Its sums.
     pub sums: StoredSums<'a>,
 }
 
 impl<'a> Front<'a> {
-    /// Reads header and sums of the needle of that name, whose record begins at `offset` and with `record`.
+    /// Decodes the header and block checksums of the named needle. `record` holds the bytes at file offset
+    /// `offset`.
     ///
     /// # Errors
-    /// Damage, and a record of another identity, are told apart.
+    /// Returns `Other` for a valid header of another record, and `Header` or `Short` for corruption.
     #[inline]
     pub fn decode(
         record: &'a [u8],
@@ -55,10 +54,7 @@ impl<'a> Front<'a> {
         }
     }
 
-    /// The whole data, checked, where `record` holds them.
-    ///
-    /// # Errors
-    /// `Short`, `Data`.
+    /// Verifies and returns the needle's data. `record` must hold the whole record.
     #[inline]
     pub fn data(&self, record: &'a [u8]) -> Result<&'a [u8], NeedleError> {
         let start = front_len(self.needle.length);

@@ -1,24 +1,24 @@
-//! Records: what stands in a volume file after its superblock, each at a multiple of 8 bytes.
+//! Records, which follow the superblock of a volume file at multiples of 8 bytes.
 //!
-//! Every record begins with 32 bytes whose last four are the header's checksum, CRC32C seeded by
-//! [`Seeds`](crate::Seeds) over the 28 before it. The kind stands in the flags.
+//! Each record begins with a 32-byte header. Its last four bytes are the CRC32C of the first 28, seeded by
+//! [`Seeds`](crate::Seeds). The flags hold the record kind.
 //!
 //! ```text
 //! needle, kind 1
 //! 0       2       4        8     24       28         32
-//! | magic | flags | cookie | key | length | checksum | a sum (4) for each 64 KiB of data ... | data ... | zeros to a multiple of 8 |
+//! | magic | flags | cookie | key | length | checksum | a checksum (4) per 64 KiB | data | zero padding |
 //!
-//! tombstone, kind 2: the needle at that offset of the volume is deleted
+//! tombstone, kind 2: deletes the needle at the given offset of the volume
 //! | magic | flags | cookie | key | offset / 8 | checksum |
 //!
-//! batch, kind 3: in front of the records of one group-committed write
+//! batch, kind 3: precedes the records of one group commit
 //! 0       2       4         8        16      20     28
 //! | magic | flags | records | synced | bytes | time | checksum |
 //!
 //! flags: bits 0-3 kind, bits 4-11 codec (needles), bits 12-15 zero
 //! ```
 //!
-//! A needle costs 36 bytes and 3.5 of padding on average. Kind 4 is kept.
+//! A needle has 36 bytes of overhead, plus 3.5 bytes of padding on average. Kind 4 is reserved.
 
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::limits::NEEDLE_BYTES_MAX;
@@ -26,12 +26,11 @@ use hay_common::limits::NEEDLE_BYTES_MAX;
 use crate::codec::{Fields, Room, all_zero};
 use crate::{ALIGN_BYTES, SUPERBLOCK_BYTES, Seeds};
 
-/// Bytes of every header.
 pub const HEADER_BYTES: usize = 32;
 /// The largest codec number that a record can hold.
 pub const CODEC_MAX: u16 = u8::MAX as u16;
 
-/// 'H', and the version of the record format.
+/// The first byte of a record. The format version follows it.
 const MAGIC: u8 = b'H';
 const VERSION: u8 = 2;
 
@@ -41,81 +40,74 @@ const KIND_BATCH: u16 = 3;
 
 const _: () =
     assert!(HEADER_BYTES.is_multiple_of(ALIGN_BYTES) && SUPERBLOCK_BYTES.is_multiple_of(ALIGN_BYTES));
-// At most 40 bytes a needle on average: header, one sum, and a padding of 0 to 7.
+// The average overhead of a needle (header, one block checksum, 0 to 7 bytes of padding) is at most 40 bytes.
 const _: () = assert!(2 * (HEADER_BYTES + 4) + ALIGN_BYTES - 1 <= 2 * 40);
 
-/// The header of a needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeedleHeader {
-    /// First half of its identity.
+    /// With `cookie`, the needle's name.
     pub key: NeedleKey,
-    /// Second half.
     pub cookie: Cookie,
-    /// How the data relate to the content; opaque here. At most [`CODEC_MAX`].
+    /// The encoding of the data, which this crate does not interpret. At most [`CODEC_MAX`].
     pub codec: u8,
-    /// Bytes of data.
+    /// Data length in bytes.
     pub length: u32,
 }
 
-/// The record in front of one group-committed write.
+/// The record that precedes the records of one group commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
-    /// All bytes of the file below this were on disk before the batch was written: damage there is no torn write.
+    /// All bytes below this offset were durable before the batch was written, so damage there is not a torn
+    /// write.
     pub synced: u64,
-    /// Records that follow and belong to it.
+    /// The number of records that follow in this batch.
     pub records: u32,
-    /// Their bytes.
+    /// Their total size.
     pub bytes: u32,
-    /// When it was written, by the server's clock, in milliseconds since 1970. After compaction: when the youngest of its
-    /// records was.
+    /// When the batch was written, in milliseconds since 1970 by the server's clock. After compaction, when
+    /// its newest record was written.
     pub time_ms: u64,
 }
 
 /// The first 32 bytes of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Header {
-    /// Sums and data follow.
+    /// Block checksums and data follow.
     Needle(NeedleHeader),
-    /// A needle is deleted.
+    /// Deletes a needle.
     Tombstone {
-        /// First half of its identity.
         key: NeedleKey,
-        /// Second half.
         cookie: Cookie,
-        /// Where its record begins in the volume: of two needles that have one identity, one is meant.
+        /// The offset of the needle in the volume, which distinguishes two needles with the same name.
         offset: u64,
     },
-    /// A batch begins.
     Batch(Batch),
 }
 
-/// Why 32 bytes are no header.
+/// Why 32 bytes are not a valid header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// Nothing was written there.
+    /// All bytes are zero, as in unwritten space.
     #[error("nothing but zeros")]
     Zeros,
-    /// Other bytes than a record begins with.
+    /// The first byte is not the record magic.
     #[error("no record begins there")]
     Magic,
-    /// The checksum does not fit.
     #[error("the header's checksum does not match")]
     Checksum,
-    /// Whole, but a version or kind that this program does not know.
+    /// The checksum matches, but the version or kind is unknown to this program.
     #[error("record version {version}, flags {flags:#06x} are unknown to this program")]
     Unknown {
-        /// Version byte.
         version: u8,
-        /// Flags.
         flags: u16,
     },
-    /// Whole, but with values that no writer gives.
+    /// The checksum matches, but a field has an impossible value.
     #[error("the header's fields contradict one another")]
     Fields,
 }
 
 impl Header {
-    /// Bytes of the whole record.
+    /// Size of the whole record in bytes.
     pub fn record_len(&self) -> u64 {
         match self {
             Self::Needle(needle) => crate::record_len(needle.length),
@@ -123,7 +115,7 @@ impl Header {
         }
     }
 
-    /// As it stands at `offset`.
+    /// Encodes the header for a record at `offset`, which is part of the checksum.
     pub fn encode(&self, seeds: Seeds, offset: u64) -> [u8; HEADER_BYTES] {
         let mut body = [0; HEADER_BYTES - 4];
         self.fill(Room(&mut body));
@@ -134,7 +126,7 @@ impl Header {
         out
     }
 
-    /// Writes all but the checksum.
+    /// Writes every field except the checksum.
     fn fill(&self, mut out: Room<'_>) {
         out.put(&[MAGIC, VERSION]);
         match self {
@@ -157,10 +149,8 @@ impl Header {
         }
     }
 
-    /// Reads the header at `offset`; also gives its checksum, on which the sums of the data rest.
-    ///
-    /// # Errors
-    /// Never-written space, foreign bytes, damage and unknown versions are told apart.
+    /// Decodes the header at `offset`. Also returns its checksum, which is needed to verify the block
+    /// checksums.
     #[inline]
     pub fn decode(bytes: &[u8; HEADER_BYTES], seeds: Seeds, offset: u64) -> Result<(Self, u32), HeaderError> {
         let mut fields = Fields(bytes);

@@ -1,12 +1,13 @@
-//! Recovery as a decision: windows of the file go in, index entries and a verdict come out.
+//! Crash recovery without I/O: consumes windows of a file, updates the index and reports the outcome.
 //!
-//! What can't be read is judged by the synced length, which every batch carries in front of it: damage below the
-//! highest one known, wherever in the file it was found, is corruption and stays where it is. Only what follows the
-//! last synced batch is a torn write. Both look alike at the moment they are met, so what follows the first
-//! unjudged damage waits until a later batch, or the end, decides.
+//! Damage is classified by the synced length, which each batch header records. Damage below the highest
+//! synced length found anywhere in the file is corruption and is left in place. Damage above it is a torn
+//! write. The two look the same when first found, so records after unclassified damage are held back until a
+//! later batch or the end of the file decides.
 //!
-//! What is no whole record is read once more before it is believed: a bad medium may have given other bytes this once. Zeros
-//! would be taken for the end then, and what stands there written over.
+//! A position without a valid record is read again, because a failing disk may return wrong bytes once.
+//! Spurious zeros would otherwise be taken for the end of the file, and the real records there would be
+//! overwritten.
 
 use std::ops::Range;
 
@@ -15,55 +16,53 @@ use crate::scan::{Step, resync, step};
 use crate::sums::record_len;
 use crate::{ALIGN_BYTES, Entries, HEADER_BYTES, Header, HeaderError, NeedleHeader, Seeds};
 
-/// Windows are this long unless a record needs more.
+/// The window size, unless a record needs more.
 const WINDOW_BYTES: usize = 1 << 20;
-/// So many damaged places are named; further ones are counted.
+/// Maximum number of corrupt ranges that are listed. The rest are only counted.
 const NAMED_MAX: usize = 16;
-/// So many places are read again. Each costs a window, and a medium with more of them is known to be bad.
+/// Maximum number of re-reads. Each costs a window, and a disk that needs more is clearly faulty.
 pub(crate) const DOUBTS_MAX: u32 = 256;
 
-/// A place that can't be read.
+/// An unreadable range of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    /// From where to where, in bytes of the file.
     pub range: Range<u64>,
-    /// What is wrong, for people.
+    /// A human-readable description.
     pub reason: String,
-    /// Whose records stood there can't be told.
+    /// The names of the needles in this range are unknown.
     pub nameless: bool,
 }
 
-/// A record whose header is whole.
+/// A record with a valid header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// Where it begins.
     pub offset: u64,
-    /// What it is.
     pub header: Header,
-    /// Whether its data are whole too.
+    /// Whether the data is valid too.
     pub intact: bool,
 }
 
-/// What a replay found.
+/// The result of a replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// The next record belongs here.
+    /// The offset for the next record.
     pub end: u64,
-    /// All below is known to have been on disk.
+    /// All bytes below this offset are known to have been durable.
     pub synced: u64,
-    /// Damaged places below the synced length, and what a later program has written, the first few of them.
+    /// The first few corrupt ranges: damage below the synced length, and records written by a newer program.
     pub corrupt: Vec<Damage>,
-    /// How many there are.
+    /// The total number of corrupt ranges.
     pub corrupt_count: u64,
-    /// Some of them held records of needles that can't be named: one that is not in the index may be one of those.
+    /// Needles with unknown names may have been lost, so a needle missing from the index may still have
+    /// existed.
     pub lost: bool,
-    /// Where a torn write begins: to be set aside, then cut. Equal to `end`.
+    /// The start of a torn tail, which must be quarantined and then truncated. Equal to `end`.
     pub torn: Option<u64>,
-    /// Needles and tombstones that were taken in.
+    /// The number of needles and tombstones applied.
     pub records: u64,
-    /// Bytes of records that tombstones have made useless, at most.
+    /// Upper bound on the bytes of records that tombstones deleted.
     pub garbage: u64,
-    /// When the last batch was written, in milliseconds since 1970; 0 where there was none.
+    /// When the last batch was written, in milliseconds since 1970, or 0 if there was none.
     pub time_ms: u64,
 }
 
@@ -71,15 +70,15 @@ pub struct Outcome {
 enum Mode {
     /// A record is expected.
     Records,
-    /// Zeros since there.
+    /// Only zeros have been read since `from`.
     Zeros { from: u64 },
-    /// Looking for the next record; the damage began at `unjudged.last()` or was judged already.
+    /// Searching for the next valid header. The damage is `unjudged.last()`, unless it is already classified.
     Lost,
-    /// The file's end was reached.
+    /// The end of the file was reached.
     Over { clean_from: Option<u64> },
 }
 
-/// A replay under way.
+/// The state of a replay.
 #[derive(Debug)]
 pub struct Replay {
     seeds: Seeds,
@@ -93,7 +92,7 @@ pub struct Replay {
     lost: bool,
     unjudged: Vec<Damage>,
     waiting: Vec<(u64, Header)>,
-    /// Where no whole record was found when it was last looked for, and whether zeros were.
+    /// The offset of the last read that found no valid record, and whether it found zeros.
     doubted: Option<(u64, bool)>,
     doubts_left: u32,
     records: u64,
@@ -102,7 +101,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Of the records from `from` in a file of `file_len` bytes, of which `synced` are known to have been on disk.
+    /// Starts a replay at `from` in a file of `file_len` bytes, of which `synced` are known to have been
+    /// durable.
     pub fn new(seeds: Seeds, from: u64, file_len: u64, synced: u64) -> Self {
         Self {
             seeds,
@@ -124,7 +124,7 @@ impl Replay {
         }
     }
 
-    /// Which bytes of the file are wanted next, some of them once more; `None` at the end.
+    /// Returns the byte range to read next, or `None` at the end. A range may be requested again.
     pub fn wants(&self) -> Option<Range<u64>> {
         match self.mode {
             Mode::Over { .. } => None,
@@ -132,18 +132,20 @@ impl Replay {
         }
     }
 
-    /// Up to where all that came were whole records; `None` once something else did.
+    /// Returns the current offset if only valid records precede it, otherwise `None`.
     pub fn whole_to(&self) -> Option<u64> {
         let is_whole = matches!(self.mode, Mode::Records | Mode::Over { clean_from: None });
         (is_whole && self.unjudged.is_empty() && self.corrupt_count == 0).then_some(self.at)
     }
 
-    /// Takes the bytes that [`Replay::wants`] named, all of them, and enters what is certain into `index`.
+    /// Consumes the whole range that [`Replay::wants`] returned, and applies to `index` the records that
+    /// cannot be part of a torn tail.
     pub fn feed(&mut self, window: &[u8], index: &mut dyn Entries) {
         self.feed_and_tell(window, index, &mut |_| {});
     }
 
-    /// The same, and tells `seen` of every record with a whole header, certain or not, in the order of the file.
+    /// Like `feed`, and calls `seen` in file order for every record with a valid header, including those held
+    /// back.
     pub fn feed_and_tell(&mut self, window: &[u8], index: &mut dyn Entries, seen: &mut dyn FnMut(Seen)) {
         let is_last = self.at + window.len() as u64 >= self.file_len;
         let mut rest = window;
@@ -168,7 +170,8 @@ impl Replay {
         }
     }
 
-    /// One record at the front of `rest`: how far to go on, `None` where another window is needed.
+    /// Processes the record at the front of `rest`. Returns the bytes consumed, or `None` if another window
+    /// is needed.
     fn record(
         &mut self,
         rest: &[u8],
@@ -201,7 +204,8 @@ impl Replay {
                 Some(0)
             }
             Step::More(_) => Some(self.lose(rest, "the file ends inside a record")),
-            // Its sum fits: that is no torn write, but one of a later program, and it may have been acknowledged.
+            // The checksum matches, so this is not a torn write. A newer program wrote the record and may
+            // have acknowledged it.
             Step::Damage(error @ (HeaderError::Unknown { .. } | HeaderError::Fields)) => {
                 self.convict(Damage {
                     range: self.at..self.file_len,
@@ -214,14 +218,15 @@ impl Replay {
         }
     }
 
-    /// Whether what was found here, zeros or anything else that is no whole record, was not so when it was last looked at.
+    /// Whether this position must be read again, because the previous read did not give the same result
+    /// (zeros, or another invalid record).
     fn is_doubtful(&mut self, is_zeros: bool) -> bool {
         let found = Some((self.at, is_zeros));
         if self.doubted == found {
             return false;
         }
         if self.doubts_left == 0 {
-            // What may be hidden here has no name.
+            // No re-reads are left, so unknown needles may be lost here.
             self.lost = true;
             return false;
         }
@@ -235,7 +240,7 @@ impl Replay {
         self.search_on(rest)
     }
 
-    /// No record here: look for one from the next aligned place on.
+    /// Starts searching for a record at the next aligned offset.
     fn search_on(&mut self, rest: &[u8]) -> usize {
         self.mode = Mode::Lost;
         ALIGN_BYTES.min(rest.len())
@@ -246,7 +251,7 @@ impl Replay {
             return Some(rest.len());
         }
         let zeros = rest.iter().position(|b| *b != 0).unwrap_or(rest.len());
-        // Aligned: `at` is, and so is every advance in this mode.
+        // Keep the alignment: `at` is aligned, and so is every advance in this mode.
         let zeros = zeros - zeros % ALIGN_BYTES;
         if zeros > 0 {
             return Some(zeros);
@@ -311,7 +316,8 @@ impl Replay {
         }
     }
 
-    /// After the synced length has grown: what lies below it was whole once.
+    /// Called when the synced length may have grown. Classifies damage below it as corruption, and applies
+    /// the records that this damage held back.
     fn judge(&mut self, index: &mut dyn Entries) {
         let below = self.unjudged.partition_point(|d| d.range.start < self.synced);
         for damage in self.unjudged.drain(..below).collect::<Vec<_>>() {
@@ -331,7 +337,7 @@ impl Replay {
                 self.records += 1;
             }
             Header::Tombstone { key, cookie, offset: deleted } => {
-                // None where the checkpoint was written after it.
+                // `None` if the checkpoint already includes this deletion.
                 if let Some(slot) = index.remove(self.seeds.name(key, cookie), deleted) {
                     self.garbage += record_len(slot.length_max);
                 }
@@ -341,7 +347,7 @@ impl Replay {
         }
     }
 
-    /// The verdict. To be asked once [`Replay::wants`] has nothing more.
+    /// Returns the outcome. Call this after [`Replay::wants`] returns `None`.
     pub fn finish(mut self) -> Outcome {
         let clean_from = match self.mode {
             Mode::Over { clean_from } => clean_from,

@@ -1,14 +1,18 @@
-//! The index of a volume as rows of an ordered store of keys and values, for servers that have no memory for it.
+//! The on-disk index of a volume: rows in an ordered key-value store, for servers with little memory.
 //!
 //! ```text
-//! key                                                 value
-//! | volume 4 | incarnation's first 8 |                | version 2 | zero 2 | volume 4 | incarnation 16 | covered 8 | garbage 8 |
-//!                                                     | needles 8 | lengths 176 * 4 | digests 256 * 8 | CRC32C 4 |
-//! | volume 4 | incarnation's first 8 | hash of name 5 | class of the length 1 | offset / 8: 4 | … in the order of these bytes
+//! header row
+//! key:   | volume 4 | first 8 bytes of incarnation |
+//! value: | version 2 | zero 2 | volume 4 | incarnation 16 | covered 8 | garbage 8 |
+//!        | needles 8 | lengths 176 * 4 | digests 256 * 8 | CRC32C 4 |
+//!
+//! needle row
+//! key:   | volume 4 | first 8 bytes of incarnation | name hash 5 |
+//! value: | length class 1 | offset / 8: 4 | ... sorted by these bytes
 //! ```
 //!
-//! Keys, and what stands in the second kind of row, are big endian. The first row vouches for the others: it is written with what
-//! brought them up to it, and without it they are nothing.
+//! Keys and needle row values are big endian. The header row is written together with the changes that it
+//! covers. Without it, the needle rows are invalid.
 
 use hay_common::ids::{Incarnation, VolumeId};
 use hay_common::limits::VOLUME_BYTES_MAX;
@@ -20,55 +24,53 @@ use crate::{ALIGN_BYTES, Checkpoint, CheckpointError, Index, NameHash, SUPERBLOC
 const VERSION: u16 = 1;
 const PREFIX_BYTES: usize = 12;
 
-/// The keys of one writing of a volume.
+/// The key prefix of one incarnation of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowKeys([u8; PREFIX_BYTES]);
 
 impl RowKeys {
-    /// Above all keys.
+    /// Sorts after every key.
     pub const END: [u8; PREFIX_BYTES + 6] = [0xff; PREFIX_BYTES + 6];
 
-    /// Of that writing.
     pub fn new(volume: VolumeId, incarnation: Incarnation) -> Self {
         let [a, b, c, d] = volume.0.to_be_bytes();
         let [e, f, g, h, i, j, k, l, ..] = *incarnation.as_bytes();
         Self([a, b, c, d, e, f, g, h, i, j, k, l])
     }
 
-    /// Of the writing to which a key belongs.
+    /// Extracts the prefix from a key.
     pub fn of_key(key: &[u8]) -> Option<Self> {
         key.first_chunk().copied().map(Self)
     }
 
-    /// Which volume.
     pub fn volume(&self) -> VolumeId {
         let [a, b, c, d, ..] = self.0;
         VolumeId(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// Of the row that vouches for the others. It is the first.
+    /// The key of the header row, which sorts before the needle rows.
     pub fn head(&self) -> &[u8] {
         &self.0
     }
 
-    /// Behind all of them.
+    /// A key that sorts after all rows of this incarnation.
     pub fn end(&self) -> Vec<u8> {
         [&self.0[..], &[0xff; 6]].concat()
     }
 
-    /// Of the needles with that name.
+    /// The key of the row for a name hash.
     pub fn of(&self, name: NameHash) -> Vec<u8> {
         [&self.0[..], &[name.shard], &name.rest.to_be_bytes()].concat()
     }
 
-    /// From where to where the needles of a shard are.
+    /// The key range of one shard.
     pub fn shard(&self, shard: usize) -> (Vec<u8>, Vec<u8>) {
         let from = [&self.0[..], &[shard as u8]].concat();
         let to = [&from[..], &[0xff; 5]].concat();
         (from, to)
     }
 
-    /// The name whose needles stand under a key.
+    /// Extracts the name hash from the key of a needle row.
     pub fn name(key: &[u8]) -> Option<NameHash> {
         let (_, name) = key.split_at_checked(PREFIX_BYTES)?;
         let [shard, a, b, c, d] = <[u8; 5]>::try_from(name).ok()?;
@@ -77,7 +79,7 @@ impl RowKeys {
 }
 
 impl Checkpoint {
-    /// The row that vouches for the others, whose needles have these totals.
+    /// Encodes the header row for an index with these totals.
     pub fn row(&self, totals: &Totals) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&VERSION.to_le_bytes());
@@ -93,10 +95,7 @@ impl Checkpoint {
         out
     }
 
-    /// Reads that row, which must be of `volume` and `incarnation`.
-    ///
-    /// # Errors
-    /// Another version, damage and another file's are told apart.
+    /// Decodes a header row, which must belong to `volume` and `incarnation`.
     pub fn of_row(
         bytes: &[u8],
         volume: VolumeId,
@@ -136,12 +135,12 @@ fn fields(mut fields: Fields<'_>) -> Option<Result<(Checkpoint, Totals), Checkpo
 }
 
 impl Index {
-    /// An index without needles that bounds lengths as `totals` do, to load rows into.
+    /// Creates an empty index with the length bounds of `totals`, for loading rows.
     pub fn for_rows(totals: &Totals) -> Self {
         Self::with_lengths(totals.lengths.clone())
     }
 
-    /// Takes in the rows of a whole shard, in their order. False where they are not what was written.
+    /// Loads the sorted rows of a whole shard. Returns false if they are invalid.
     pub fn load_rows<'a>(&mut self, shard: usize, rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> bool {
         let mut entries: Vec<Entry> = Vec::new();
         for (key, row) in rows {

@@ -1,5 +1,5 @@
-//! One step through the records of a window of a volume file, the search for the next one after damage, and both together for a
-//! part of the file that must be whole.
+//! Scanning a window of a volume file: decoding the next record, resynchronizing after damage, and verifying
+//! a range that must be intact.
 
 use std::ops::Range;
 
@@ -7,27 +7,26 @@ use crate::codec::all_zero;
 use crate::sums::{StoredSums, front_len};
 use crate::{ALIGN_BYTES, HEADER_BYTES, Header, HeaderError, NeedleHeader, Seeds};
 
-/// What stands at the front of a window.
+/// The result of decoding the front of a window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// A whole record of `len` bytes.
+    /// A complete record of `len` bytes with a valid header.
     Record {
-        /// Its header; the header's checksum fits.
         header: Header,
-        /// Bytes to the next record.
+        /// Distance in bytes to the next record.
         len: usize,
-        /// Whether sums and padding of the data fit. Where not, key and length are still to be trusted.
+        /// Whether the block checksums and padding are valid. The key and length can be trusted either way.
         intact: bool,
     },
-    /// Zeros where a header would be: the end, if nothing but zeros follows.
+    /// Zeros in place of a header. This is the end of the records if the rest of the file is zero too.
     Zeros,
-    /// A window of this many bytes is needed to tell.
+    /// Decoding needs a window of this many bytes.
     More(usize),
-    /// No record.
+    /// The header is invalid.
     Damage(HeaderError),
 }
 
-/// Looks at the front of `window`, which begins at `offset` of the file.
+/// Decodes the front of `window`, which begins at file offset `offset`.
 pub fn step(seeds: Seeds, offset: u64, window: &[u8]) -> Step {
     let Some((head, rest)) = window.split_first_chunk::<HEADER_BYTES>() else {
         return if all_zero(window) { Step::Zeros } else { Step::More(HEADER_BYTES) };
@@ -53,7 +52,7 @@ fn is_intact(checksum: u32, length: u32, rest: &[u8]) -> Option<bool> {
     Some(sums.fit(0, data) && all_zero(padding))
 }
 
-/// The distance to the first whole header in `window`, which begins at the aligned `offset`.
+/// Returns the distance to the first valid header in `window`, which begins at the aligned `offset`.
 pub fn resync(seeds: Seeds, offset: u64, window: &[u8]) -> Option<usize> {
     let found = window
         .windows(HEADER_BYTES)
@@ -64,26 +63,27 @@ pub fn resync(seeds: Seeds, offset: u64, window: &[u8]) -> Option<usize> {
     found.map(|(_, n)| n as usize * ALIGN_BYTES)
 }
 
-/// A place where no whole record is, though one was.
+/// A corrupt range that once held valid records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flaw {
-    /// From where to where, in bytes of the file.
     pub range: Range<u64>,
-    /// Whose data are damaged, where the header is whole. Else records of any needles may have stood there.
+    /// The needle whose data is corrupt, if its header is valid. Otherwise the range may have held any
+    /// needles.
     pub needle: Option<NeedleHeader>,
 }
 
 /// How far a window was verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verified {
-    /// Bytes of it: a record begins behind them, or is looked for there.
+    /// Bytes consumed. The next record, or the search for it, begins there.
     pub bytes: usize,
-    /// The next window must have as many to get on.
+    /// The minimum size of the next window that allows progress.
     pub next_bytes_min: usize,
 }
 
-/// Compares every sum in `window`, which begins at `offset` with a record. It lies where nothing but whole records was once, as
-/// below the end of what was acknowledged. `is_last`: nothing of the kind follows it.
+/// Verifies every checksum in `window`, which begins with a record at `offset`. The window must lie in a
+/// range that once held only valid records, such as the acknowledged part of the file. `is_last` marks the
+/// end of that range.
 pub fn verify(seeds: Seeds, offset: u64, window: &[u8], is_last: bool, flaws: &mut Vec<Flaw>) -> Verified {
     let mut bytes = 0;
     while let Some(rest) = window.get(bytes..).filter(|rest| !rest.is_empty()) {
@@ -105,7 +105,8 @@ pub fn verify(seeds: Seeds, offset: u64, window: &[u8], is_last: bool, flaws: &m
     Verified { bytes, next_bytes_min: HEADER_BYTES }
 }
 
-/// From a place without a record to the next one, or to where that is looked for in the next window.
+/// Returns the distance from an invalid record to the next valid one, or to where the search resumes in the
+/// next window.
 fn to_next(seeds: Seeds, offset: u64, rest: &[u8], is_last: bool) -> usize {
     let behind = rest.get(ALIGN_BYTES..).unwrap_or_default();
     let distance = match resync(seeds, offset + ALIGN_BYTES as u64, behind) {

@@ -1,5 +1,5 @@
-//! How far a volume has been read through to see whether it is still whole, and what was found: a small file beside it,
-//! replaced atomically. Without it nothing is lost but the work: the volume is read from its beginning again.
+//! The scrub file: the progress and findings of a volume's scrub, replaced atomically. Losing it only
+//! restarts the scrub from the beginning.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,39 +15,37 @@ use crate::limits::DAMAGED_NEEDLES_MAX;
 const MAGIC: [u8; 8] = *b"HAYSCRUB";
 const VERSION: u16 = 1;
 
-/// The scrub of a volume.
+/// The contents of a scrub file.
 ///
 /// ```text
 /// 0       8         10     12       16            32   40      48
-/// | magic | version | zero | volume | incarnation | at | ended | offset / 8 of each damaged record (4) ... | CRC32C |
+/// | magic | version | zero | volume | incarnation | at | ended | offset / 8 per corrupt record (4) | CRC32C |
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scrub {
-    /// Which volume.
     pub volume: VolumeId,
-    /// Which writing of it: what is said of another one is of no use.
+    /// The incarnation of the data file. A scrub file of another incarnation is ignored.
     pub incarnation: Incarnation,
-    /// In the pass that is under way all below was read, and a record begins here; 0: none is under way.
+    /// The record offset up to which the current pass has read, or 0 if no pass is running.
     pub at: u64,
-    /// When the last pass came to the end, in milliseconds since 1970; 0: none did.
+    /// When the last pass finished, in milliseconds since 1970, or 0 if none has.
     pub ended_ms: u64,
-    /// Where the records of live needles begin that are damaged, the first so many; 0 is the superblock.
+    /// Offsets of corrupt live needles, at most `DAMAGED_NEEDLES_MAX`. Offset 0 means the superblock.
     pub damaged: BTreeSet<u64>,
 }
 
-/// Why such a file can't be used.
+/// Why a scrub file is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScrubError {
-    /// Another kind of file.
+    /// The magic does not match.
     #[error("it does not say how a volume was read through")]
     NotAScrub,
-    /// A version that this program does not know.
     #[error("its format version is {0}, this program knows version {VERSION} only")]
     Version(u16),
-    /// The checksum, or a field, does not fit.
+    /// The checksum does not match, or a field is invalid.
     #[error("it is damaged")]
     Damaged,
-    /// Of another volume, or another writing of it.
+    /// The file belongs to another volume or incarnation.
     #[error("it belongs to another writing of the volume")]
     Foreign,
 }
@@ -63,12 +61,12 @@ impl From<Unfit> for ScrubError {
 }
 
 impl Scrub {
-    /// Of a volume that nobody has read through.
+    /// The initial state of a volume that has never been scrubbed.
     pub fn new(volume: VolumeId, incarnation: Incarnation) -> Self {
         Self { volume, incarnation, at: 0, ended_ms: 0, damaged: BTreeSet::new() }
     }
 
-    /// Takes in what was found in `range`: there these live needles are damaged, and no others any more. Whether that is news.
+    /// Replaces the corrupt offsets recorded within `range` by `damaged`. Returns whether anything changed.
     pub fn found(&mut self, range: &Range<u64>, damaged: impl IntoIterator<Item = u64>) -> bool {
         let before = self.damaged.clone();
         self.damaged.retain(|offset| !range.contains(offset));
@@ -80,7 +78,6 @@ impl Scrub {
         self.damaged != before
     }
 
-    /// As it stands on disk.
     pub fn encode(&self) -> Vec<u8> {
         let head = Head { own: [0; 2], volume: self.volume, incarnation: self.incarnation };
         let mut out = head.encode(MAGIC, VERSION);
@@ -93,10 +90,7 @@ impl Scrub {
         out
     }
 
-    /// Reads a whole file, which must be of `volume` and `incarnation`.
-    ///
-    /// # Errors
-    /// Another kind of file, another version, damage and another file's are told apart.
+    /// Decodes a whole file, which must belong to `volume` and `incarnation`.
     pub fn decode(bytes: &[u8], volume: VolumeId, incarnation: Incarnation) -> Result<Self, ScrubError> {
         let (head, fields) = Head::decode(bytes, MAGIC, VERSION)?;
         let found = Self::fields(head, fields).ok_or(ScrubError::Damaged)?;

@@ -1,4 +1,5 @@
-//! What changes about a volume while its data file only grows: a small file beside it, replaced atomically.
+//! The state file: a volume's mutable metadata, kept outside the append-only data file and replaced
+//! atomically.
 
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::SizeClass;
@@ -7,13 +8,13 @@ use crate::codec::{Fields, push_crc};
 use crate::head::{Head, Unfit};
 
 const MAGIC: [u8; 8] = *b"HAYSTATE";
-/// Version 1 was a draft, which no release has written.
+/// Version 1 was never released.
 const VERSION: u16 = 2;
-/// Servers of one volume.
+/// Maximum number of members of a volume.
 const MEMBERS_MAX: usize = 16;
-/// A reason is cut to this many bytes.
+/// A longer read-only reason is truncated.
 const REASON_BYTES_MAX: usize = 1024;
-/// No state file is longer.
+/// Maximum size of a state file.
 const FILE_BYTES_MAX: usize = 48 + 16 * MEMBERS_MAX + REASON_BYTES_MAX + 4;
 
 const SEALED: u8 = 1;
@@ -23,49 +24,48 @@ const FILLING: u8 = 1 << 3;
 const COMPACTED: u8 = 1 << 4;
 const LARGE: u8 = 1 << 5;
 
-/// The state file of a volume.
+/// The contents of a state file.
 ///
 /// ```text
-/// 0       8         10    11      12       16            32      40       48          48 + 16 n
-/// | magic | version | set | count | volume | incarnation | epoch | sealed | members ... | reason (UTF-8) ... | CRC32C |
-/// set: bit 0 sealed, bit 1 there is a reason, bit 2 incomplete, bit 3 filling, bit 4 compacted, bit 5 of large contents;
-/// count: n members, 16 bytes each; sealed: 0, or the synced length it was sealed at.
+/// 0       8         10    11      12       16            32      40       48        48 + 16 n
+/// | magic | version | set | count | volume | incarnation | epoch | sealed | members | reason (UTF-8) | CRC32C |
+/// set: bit 0 sealed, 1 read-only with a reason, 2 incomplete, 3 filling, 4 compacted, 5 large contents
+/// count: n, the number of members (16 bytes each); sealed: the synced length when sealed, otherwise 0
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
-    /// Which volume.
     pub volume: VolumeId,
-    /// Which writing of it.
     pub incarnation: Incarnation,
-    /// Which contents it takes. The superblock says so too: with this it can be done without.
+    /// Duplicated from the superblock, so that the volume can be opened without it.
     pub class: SizeClass,
-    /// The highest epoch seen: lower ones are refused.
+    /// The highest epoch seen. Appends with a lower epoch are rejected.
     pub epoch: Epoch,
-    /// Where it takes no more appends: the length it was sealed at, all of it on disk.
+    /// If the volume is sealed, its final length, all of which is durable.
     pub sealed: Option<u64>,
-    /// Why it is read-only on this server until it is rebuilt, where it is.
+    /// If set, why this replica is read-only until it is rebuilt.
     pub read_only: Option<String>,
-    /// Records of it can't be read, or were cut off as a torn write: a needle that it does not know may have been one of
-    /// them, and must not be called absent. Never taken back.
+    /// Records are unreadable or were truncated as a torn tail. An unknown needle may have been one of them,
+    /// so it must not be reported as absent. Cleared only by repair from a complete replica.
     pub incomplete: bool,
-    /// It is being copied here: what it does not hold may be at its sources.
+    /// The volume is being copied to this server, so a missing needle may still be on a source.
     pub filling: bool,
-    /// A compaction has written it: it has all that the file had whose place it takes, also where it is incomplete.
+    /// The file was written by compaction. It holds everything that its predecessor held, even if it is
+    /// incomplete.
     pub compacted: bool,
-    /// The servers that hold the volume, the primary first. Empty, or this server alone: nobody else must have an append.
+    /// The servers that hold the volume, primary first. If the list is empty or names only this server,
+    /// appends are not replicated.
     pub members: Vec<NodeId>,
 }
 
-/// Why a state file can't be used.
+/// Why a state file is unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// Another kind of file.
+    /// The magic does not match.
     #[error("it is not a state file of a volume")]
     NotAState,
-    /// A version that this program does not know.
     #[error("its format version is {0}, this program knows version {VERSION} only")]
     Version(u16),
-    /// The checksum, or a field, does not fit.
+    /// The checksum does not match, or a field is invalid.
     #[error("it is damaged")]
     Damaged,
 }
@@ -81,7 +81,7 @@ impl From<Unfit> for StateError {
 }
 
 impl State {
-    /// As it stands on disk. A reason beyond 1 KiB is cut.
+    /// Encodes the file, truncating the reason to 1 KiB.
     pub fn encode(&self) -> Vec<u8> {
         let reason = self.read_only.as_deref().unwrap_or_default();
         let cut = reason.floor_char_boundary(REASON_BYTES_MAX);
@@ -105,17 +105,15 @@ impl State {
         out
     }
 
-    /// Reads a whole state file.
-    ///
-    /// # Errors
-    /// Another kind of file, another version, and damage are told apart.
+    /// Decodes a whole state file.
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let (head, fields) = Head::decode(bytes, MAGIC, VERSION)?;
         Self::fields(head, fields).ok_or(StateError::Damaged)
     }
 
-    /// What a state file says of which one bit has flipped; `None` where it is whole, or more of it is damaged. There is never a choice,
-    /// and two flipped bits never pass for one: any two files of one length that fit their checksums differ in at least four bits.
+    /// Decodes a state file by correcting one flipped bit. Returns `None` if the file is intact or has worse
+    /// damage. Valid files of equal length differ in at least four bits, so the correction is unambiguous and
+    /// two flipped bits are never mistaken for one.
     pub fn mended(bytes: &[u8]) -> Option<Self> {
         if bytes.len() > FILE_BYTES_MAX || Self::decode(bytes).is_ok() {
             return None;

@@ -1,5 +1,5 @@
-//! The sums of a needle's data, one for each 64 KiB, in front of the data: a small range of a large needle can be trusted
-//! without the rest of it, and whoever has summed the data before needs not do it again.
+//! Block checksums: one per 64 KiB of a needle's data, stored before the data. A range of a large needle can
+//! be verified without reading the rest, and checksums computed earlier can be reused.
 
 use std::sync::LazyLock;
 
@@ -8,54 +8,53 @@ use hay_common::limits::NEEDLE_BYTES_MAX;
 
 use crate::{ALIGN_BYTES, HEADER_BYTES};
 
-/// Data are summed in blocks of this many bytes; the last one is shorter.
+/// The size of a checksummed block. A needle's last block may be shorter.
 pub const BLOCK_BYTES: usize = 64 << 10;
 
 const SUM_BYTES: usize = 4;
 
-/// Bytes of the longest header and its sums.
+/// Maximum size of a header with its block checksums.
 pub const FRONT_BYTES_MAX: usize = front_len(NEEDLE_BYTES_MAX as u32);
 
-/// Bytes in front of the data of a needle: header and sums.
+/// Size of the header and block checksums of a needle with `length` bytes of data.
 pub const fn front_len(length: u32) -> usize {
     HEADER_BYTES + (length as usize).div_ceil(BLOCK_BYTES) * SUM_BYTES
 }
 
-/// Bytes of the whole record of a needle of `length` bytes of data.
+/// Size of the whole record, including padding, of a needle with `length` bytes of data.
 pub const fn record_len(length: u32) -> u64 {
     (front_len(length) as u64 + length as u64).next_multiple_of(ALIGN_BYTES as u64)
 }
 
-/// What stands on disk for the sum of block `n`: its CRC32C, changed by the header's checksum, so that the sums of another
-/// needle never pass.
+/// The stored checksum of block `n`: its CRC32C mixed with the header checksum, so that the blocks of another
+/// needle fail verification.
 fn stored(checksum: u32, n: u32, crc: u32) -> u32 {
     crc ^ checksum.wrapping_add(n)
 }
 
-/// CRC32Cs of data that come in parts.
+/// Block checksums, computed incrementally.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sums {
-    /// Of whole blocks.
+    /// The CRC32C of each block before the last.
     blocks: Vec<u32>,
-    /// Of the last one, and its bytes so far.
+    /// The running CRC32C of the last block, which has `last_len` bytes so far.
     last: u32,
     last_len: usize,
 }
 
 impl Sums {
-    /// Of all data at once.
+    /// Checksums the concatenation of `parts`.
     pub fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut sums = Self::default();
         parts.into_iter().for_each(|part| sums.add(part));
         sums
     }
 
-    /// Of data that fit one block, by their CRC32C; `None` where they do not.
+    /// Reuses the known CRC32C of data that fits in one block. Returns `None` for longer data.
     pub fn known(length: usize, crc: u32) -> Option<Self> {
         (length <= BLOCK_BYTES).then_some(Self { blocks: Vec::new(), last: crc, last_len: length })
     }
 
-    /// Further data.
     pub fn add(&mut self, mut data: &[u8]) {
         while !data.is_empty() {
             if self.last_len == BLOCK_BYTES {
@@ -69,17 +68,16 @@ impl Sums {
         }
     }
 
-    /// Bytes that were summed.
+    /// The number of bytes checksummed.
     pub fn len(&self) -> usize {
         self.blocks.len() * BLOCK_BYTES + self.last_len
     }
 
-    /// Whether there were none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The CRC32C of all data.
+    /// The CRC32C of all the data.
     pub fn total(&self) -> u32 {
         let blocks = self.blocks.iter().fold(0, |crc, block| behind_a_block(crc) ^ block);
         match self.blocks.is_empty() {
@@ -88,7 +86,7 @@ impl Sums {
         }
     }
 
-    /// As they stand behind a header with that checksum.
+    /// Appends the stored form of the checksums, for a header with this `checksum`.
     pub fn encode(&self, checksum: u32, out: &mut Vec<u8>) {
         let last = (self.last_len > 0).then_some(&self.last);
         for (n, crc) in (0..).zip(self.blocks.iter().chain(last)) {
@@ -97,8 +95,8 @@ impl Sums {
     }
 }
 
-/// What a CRC32C becomes when a block of zeros follows: linear, so four tables say it. A combination of the general kind costs
-/// as much as summing the block.
+/// Shifts a CRC32C past one block, for combining with that block's CRC32C. The operation is linear, so it
+/// takes four table lookups. The general combine function would cost as much as checksumming the block.
 fn behind_a_block(crc: u32) -> u32 {
     static BYTES: LazyLock<[[u32; 256]; 4]> = LazyLock::new(|| {
         std::array::from_fn(|byte| {
@@ -109,7 +107,7 @@ fn behind_a_block(crc: u32) -> u32 {
     parts.fold(0, |sum, (table, value)| sum ^ table.get(usize::from(value)).copied().unwrap_or_default())
 }
 
-/// The sums of a needle as they were read, to check its blocks by.
+/// A needle's block checksums as read from disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredSums<'a> {
     checksum: u32,
@@ -117,13 +115,14 @@ pub struct StoredSums<'a> {
 }
 
 impl<'a> StoredSums<'a> {
-    /// `checksum`: that of the header. `rest`: what follows the header; `None` where it is too short.
+    /// `checksum` is the header checksum, and `rest` holds the bytes after the header. Returns `None` if
+    /// `rest` is too short.
     pub fn new(checksum: u32, length: u32, rest: &'a [u8]) -> Option<Self> {
         Some(Self { checksum, sums: rest.get(..front_len(length) - HEADER_BYTES)? })
     }
 
-    /// As they were before they were stored: data that move to another record take the sums along that they came with, so that
-    /// nothing on the way goes unnoticed. `length`: that of the needle.
+    /// Recovers the plain block CRC32Cs. Data that moves to another record keeps its original checksums, so
+    /// corruption during the move is detected. `length` is the needle's data length.
     pub fn plain(&self, length: u32) -> Sums {
         let sums = self.sums.chunks_exact(SUM_BYTES).filter_map(|sum| sum.first_chunk::<SUM_BYTES>());
         let mut blocks: Vec<u32> =
@@ -133,7 +132,8 @@ impl<'a> StoredSums<'a> {
         Sums { blocks, last, last_len }
     }
 
-    /// Whether `data` are whole blocks, the last one of the needle perhaps, from block `first` on.
+    /// Verifies `data`, which starts at block `first` and consists of whole blocks. Only the needle's last
+    /// block may be short.
     pub fn fit(&self, first: usize, data: &[u8]) -> bool {
         data.chunks(BLOCK_BYTES).zip(first..).all(|(block, n)| {
             let sum = self.sums.get(n * SUM_BYTES..).and_then(|rest| rest.first_chunk::<SUM_BYTES>());

@@ -1,4 +1,5 @@
-//! The first 4 KiB of a volume file. Written once, when the file is made; what changes later stands in the state file.
+//! The superblock: the first 4 KiB of a volume file, written once at creation. Mutable metadata is in the
+//! state file.
 
 use hay_common::ids::{ClusterId, Epoch, Incarnation, VolumeId};
 use hay_common::model::SizeClass;
@@ -6,14 +7,14 @@ use hay_common::model::SizeClass;
 use crate::Seeds;
 use crate::codec::{Fields, all_zero, checked, push_crc};
 
-/// Bytes of the superblock; the first record begins here.
+/// Size of the superblock, and thus the offset of the first record.
 pub const SUPERBLOCK_BYTES: usize = 4096;
 
 const MAGIC: [u8; 8] = *b"HAYVOLUM";
-/// Version 1 was a draft, which no release has written.
+/// Version 1 was never released.
 const VERSION: u16 = 2;
 
-/// What a volume file says of itself.
+/// The identity of a volume file.
 ///
 /// ```text
 /// 0        8         10      11     12       16        32            48      56     64          4092
@@ -21,35 +22,33 @@ const VERSION: u16 = 2;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Superblock {
-    /// Whose it is.
     pub cluster: ClusterId,
-    /// Which volume.
     pub volume: VolumeId,
-    /// Random: this writing of the volume.
+    /// A random id that changes whenever the volume is rewritten.
     pub incarnation: Incarnation,
-    /// The epoch it was made in; a higher one may stand in the state file.
+    /// The epoch at creation. The state file may hold a higher one.
     pub epoch: Epoch,
-    /// Which contents it takes.
     pub class: SizeClass,
-    /// When this writing of it was begun, by the server's clock, in milliseconds since 1970; 0: not known.
+    /// When the creation of this file began, in milliseconds since 1970 by the server's clock, or 0 if
+    /// unknown.
     pub made_ms: u64,
 }
 
-/// Why 4 KiB are no superblock of ours.
+/// Why a superblock is unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SuperblockError {
-    /// Too short, or another kind of file.
+    /// The magic is missing or does not match.
     #[error("it is not a Haystore volume")]
     NotAVolume,
-    /// Whole, but of a version that this program does not know.
+    /// The superblock is intact, but its version is unknown to this program.
     #[error("its format version is {0}, {hint}", hint = way_out(*.0))]
     Version(u16),
-    /// The checksum does not fit.
+    /// The superblock is truncated, its checksum does not match, or a field is invalid.
     #[error("its superblock is damaged")]
     Damaged,
 }
 
-/// What to do about a file of another version.
+/// Advice for the operator about a file of another version.
 fn way_out(version: u16) -> &'static str {
     match version < VERSION {
         true => {
@@ -60,7 +59,6 @@ fn way_out(version: u16) -> &'static str {
 }
 
 impl Superblock {
-    /// As it stands on disk.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(SUPERBLOCK_BYTES);
         out.extend_from_slice(&MAGIC);
@@ -80,10 +78,7 @@ impl Superblock {
         out
     }
 
-    /// Reads the first [`SUPERBLOCK_BYTES`] of a file.
-    ///
-    /// # Errors
-    /// Another kind of file, another version, and damage are told apart.
+    /// Decodes the first [`SUPERBLOCK_BYTES`] of a file.
     pub fn decode(bytes: &[u8]) -> Result<Self, SuperblockError> {
         let mut fields = Fields(bytes);
         if fields.array::<8>() != Some(MAGIC) {

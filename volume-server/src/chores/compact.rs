@@ -1,4 +1,4 @@
-//! Compaction of a sealed volume, step by step; what is damaged comes from its other replicas.
+//! The background job that compacts a sealed volume, fetching corrupt needles from its other replicas.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::grpc::copy::{self, Name, Page};
 use crate::limits::COMPACT_DAMAGED_MAX;
 use crate::store::{CompactError, Compacted, Lacking, Next, StoreError};
 
-/// Gives in words what came of it.
+/// Returns a description of the result.
 pub(super) async fn run(turn: &Turn<'_>) -> Result<String, Undone> {
     let ended = compact(turn).await;
     metrics::counter!("hay_volume_compactions_total").increment(1);
@@ -20,7 +20,8 @@ pub(super) async fn run(turn: &Turn<'_>) -> Result<String, Undone> {
 async fn compact(turn: &Turn<'_>) -> Result<String, Undone> {
     let id = turn.volume;
     if !turn.is_wanted && turn.replication().others(id).is_empty() {
-        // All of it would be copied in vain, again and again, on a disk that is failing already.
+        // The compaction would fail, and each retry would copy the whole volume on a disk that is already
+        // failing.
         let damaged = turn.blocking(move |store| store.damaged_needles(id)).await?;
         if damaged > 0 {
             return Err(format!(
@@ -72,7 +73,7 @@ fn not_begun(error: CompactError) -> Undone {
     Undone { reason: error.in_words(), no_room_for }
 }
 
-/// What is left where no other replica could help.
+/// The error message for needles that no other replica could supply.
 fn unmended(lacking: &Lacking) -> String {
     let first = lacking.damaged.first().map(|(key, cookie, _)| format!("{key}/{:08x}", cookie.0));
     let (count, first) = (lacking.damaged.len(), first.unwrap_or_else(|| "not known by name".to_owned()));
@@ -82,7 +83,8 @@ fn unmended(lacking: &Lacking) -> String {
     )
 }
 
-/// Brings what it can. What is lacking after that the next comparison shows. `done`: how far the compaction is.
+/// Fetches as many missing needles as possible. The compaction's next comparison finds any that remain.
+/// `done` is the progress to report.
 async fn mend(turn: &Turn<'_>, lacking: Lacking, done: (u64, u64)) -> Result<(), String> {
     let id = turn.volume;
     let mut names: BTreeSet<Name> = lacking.damaged.into_iter().collect();
@@ -99,7 +101,8 @@ async fn mend(turn: &Turn<'_>, lacking: Lacking, done: (u64, u64)) -> Result<(),
     Ok(())
 }
 
-/// What may have stood where nothing can be read: its names are those that other replicas have, and nobody here.
+/// Finds the needles that may have been in unreadable ranges: those that other replicas list and this one
+/// does not know.
 async fn unnamed(turn: &Turn<'_>, done: (u64, u64)) -> Result<Vec<Name>, String> {
     let id = turn.volume;
     let mut found = Vec::new();
@@ -108,7 +111,7 @@ async fn unnamed(turn: &Turn<'_>, done: (u64, u64)) -> Result<Vec<Name>, String>
         loop {
             let began = turn.now();
             let Ok(Page { names, next, .. }) = copy::list(&server, id, from).await else { break };
-            // At least so much it has read for that.
+            // A lower bound on the bytes that the replica scanned for this page.
             let passed_bytes = names.iter().map(|name| u64::from(name.2)).sum();
             found.extend(turn.blocking(move |store| store.lost_in_compaction(names)).await?);
             if found.len() > COMPACT_DAMAGED_MAX {

@@ -1,4 +1,4 @@
-//! What is done next, as a decision: first what somebody asked for, then what volumes need by themselves.
+//! Selects the next background job, without I/O. Requested jobs come before automatic ones.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use super::Chore;
 use super::ledger::Ledger;
 use crate::store::VolumeInfo;
 
-/// When something is due.
+/// The thresholds for automatic jobs.
 #[derive(Debug, Clone)]
 pub(super) struct Rules {
-    /// A volume is compacted that has so much garbage, in percent of its file.
+    /// A volume is compacted when at least this percentage of its file is garbage.
     pub garbage_percent: u64,
-    /// A volume is read through once in this time; zero: never by itself.
+    /// The interval between scrubs of a volume. Zero disables automatic scrubs.
     pub scrub_every: Duration,
 }
 
-/// The next chore; `None` where all is well. `infos`: all open volumes; `wall_ms`: since 1970.
+/// Returns the next job, if any is due. `infos` lists all open volumes, and `wall_ms` is the time since 1970.
 pub(super) fn next(
     infos: &[VolumeInfo],
     ledger: &Ledger,
@@ -32,7 +32,7 @@ pub(super) fn next(
         .or_else(|| scrub(infos, ledger, rules, now, wall_ms))
 }
 
-/// Damage first, then where most is to be gained.
+/// Prefers corrupt volumes, then the volume with the most garbage.
 fn compaction(
     infos: &[VolumeInfo],
     ledger: &Ledger,
@@ -45,7 +45,7 @@ fn compaction(
                 >= info.size_bytes.saturating_mul(rules.garbage_percent);
         info.state == VolumeState::Sealed
             && !info.filling
-            // Where a sync has failed the masters decide where its next copy stands.
+            // After a failed sync, the masters decide where the volume is rebuilt.
             && (info.damaged || has_garbage && info.read_only.is_none())
             && !ledger.rests(info.id, Chore::Compact, now)
             && !ledger.lacks_room_for(info.size_bytes.saturating_sub(info.garbage_bytes), now)
@@ -54,15 +54,15 @@ fn compaction(
     due.map(|info| (info.id, Chore::Compact))
 }
 
-/// Whether a volume was not read through for as long as it may be.
+/// Whether the volume's scrub is overdue.
 pub(super) fn is_unread(info: &VolumeInfo, rules: &Rules, wall_ms: u64) -> bool {
-    // By how much the clock has moved, either way: one that was set back must not keep volumes from being read.
-    // A file that is younger than that need not be read through yet.
+    // Use the absolute difference, so that a clock set back cannot prevent scrubs. A file younger than the
+    // interval is not due yet.
     let age = Duration::from_millis(wall_ms.abs_diff(info.scrubbed_ms.max(info.made_ms)));
     !rules.scrub_every.is_zero() && info.needles > 0 && age >= rules.scrub_every
 }
 
-/// First what was begun, then what was not read for longest.
+/// Prefers an unfinished scrub, then the volume scrubbed longest ago.
 fn scrub(
     infos: &[VolumeInfo],
     ledger: &Ledger,

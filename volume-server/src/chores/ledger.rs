@@ -1,4 +1,4 @@
-//! What is wanted, what is under way, and how the last chores ended. No I/O, no clock.
+//! Tracks requested, running and finished background jobs. Does no I/O and reads no clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,23 +8,23 @@ use hay_common::ids::VolumeId;
 use super::{Chore, ChoreState, ChoreStatus, Undone};
 use crate::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
 
-/// One line.
+/// The state of one kind of job on one volume.
 struct Entry {
     status: ChoreStatus,
-    /// Somebody asked for it, as the so manieth.
+    /// The sequence number of a pending request for this job.
     wanted: Option<u64>,
-    /// In a row.
+    /// Consecutive failures.
     failures: u32,
-    /// Not done by itself before, on the monotonic clock.
+    /// The end of the retry backoff, on the monotonic clock. Requests ignore it.
     again_from: Duration,
 }
 
-/// A line for each chore of a volume that anybody has thought of since the start: no more than there are volumes and kinds.
+/// One entry for each job requested or run since startup, so at most one per volume and kind.
 #[derive(Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<(VolumeId, Chore), Entry>,
     asked: u64,
-    /// So many bytes found no room for a compaction, and until when that is taken to be so.
+    /// The live bytes of a compaction that lacked free space, and the time until which that result is cached.
     no_room_for: Option<(u64, Duration)>,
 }
 
@@ -47,7 +47,7 @@ impl Ledger {
         })
     }
 
-    /// Somebody asks for a chore. One that is under way, or waits already, is not done twice for that.
+    /// Requests a job. Has no effect if the job is already running or requested.
     pub fn want(&mut self, volume: VolumeId, chore: Chore) {
         let asked = self.asked + 1;
         let entry = self.entry(volume, chore);
@@ -59,24 +59,24 @@ impl Ledger {
         }
     }
 
-    /// What somebody asked for first.
+    /// Returns the oldest pending request.
     pub fn wanted(&self) -> Option<(VolumeId, Chore)> {
         let wanted = self.entries.iter().filter_map(|(what, entry)| Some((entry.wanted?, *what)));
         wanted.min().map(|(_, what)| what)
     }
 
-    /// Whether a chore has failed a while ago, and is not tried again by itself yet.
+    /// Whether the job is in its retry backoff after a failure.
     pub fn rests(&self, volume: VolumeId, chore: Chore, now: Duration) -> bool {
         self.entries.get(&(volume, chore)).is_some_and(|entry| now < entry.again_from)
     }
 
-    /// Whether a compaction that leaves so many bytes would find no room either: a full disk may have thousands of volumes, and not each of
-    /// them has to be refused by itself.
+    /// Whether a compaction with this many live bytes is known to lack free space. A full disk may hold
+    /// thousands of volumes, and this avoids trying each one.
     pub fn lacks_room_for(&self, live_bytes: u64, now: Duration) -> bool {
         self.no_room_for.is_some_and(|(least, until)| live_bytes >= least && now < until)
     }
 
-    /// Its turn has come. Whether somebody has asked for it.
+    /// Marks the job as running. Returns whether it was requested.
     pub fn begin(&mut self, volume: VolumeId, chore: Chore) -> bool {
         let entry = self.entry(volume, chore);
         let status = &mut entry.status;
@@ -84,17 +84,17 @@ impl Ledger {
         entry.wanted.take().is_some()
     }
 
-    /// It goes on later.
+    /// Marks the job as postponed.
     pub fn put_off(&mut self, volume: VolumeId, chore: Chore) {
         self.entry(volume, chore).status.state = ChoreState::Idle;
     }
 
-    /// Of the one that is under way.
+    /// Updates the status of the running job.
     pub fn change(&mut self, volume: VolumeId, chore: Chore, change: impl FnOnce(&mut ChoreStatus)) {
         change(&mut self.entry(volume, chore).status);
     }
 
-    /// It is over: `ended` says in words what came of it, or why nothing did.
+    /// Records the end of a job. `ended` describes its result or failure.
     pub fn ended(
         &mut self,
         volume: VolumeId,
@@ -110,7 +110,7 @@ impl Ledger {
                 (entry.status.state, entry.status.result) = (ChoreState::Done, result);
                 (entry.failures, entry.again_from) = (0, Duration::ZERO);
                 if chore == Chore::Compact {
-                    // It may have made some.
+                    // The compaction may have freed space.
                     self.no_room_for = None;
                 }
             }
@@ -120,7 +120,7 @@ impl Ledger {
                 entry.failures += 1;
                 entry.again_from = now + pause.min(CHORE_AGAIN_MAX);
             }
-            // Room may come at any time, and to ask for it costs nothing.
+            // Use a fixed delay: space may be freed at any time, and the check is cheap.
             Err(Undone { reason, no_room_for: Some(live_bytes) }) => {
                 (entry.status.state, entry.status.result) = (ChoreState::Failed, reason);
                 entry.again_from = now + CHORE_AGAIN;
@@ -131,12 +131,12 @@ impl Ledger {
         }
     }
 
-    /// Forgets volumes that are gone.
+    /// Drops the entries of volumes that no longer exist.
     pub fn keep(&mut self, is_there: impl Fn(VolumeId) -> bool) {
         self.entries.retain(|(volume, _), _| is_there(*volume));
     }
 
-    /// All lines, by volume.
+    /// Returns the status of every job, sorted by volume.
     pub fn status(&self) -> Vec<ChoreStatus> {
         self.entries.values().map(|entry| entry.status.clone()).collect()
     }

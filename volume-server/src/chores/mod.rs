@@ -1,10 +1,12 @@
-//! What a volume server does in the background: one chore at a time, in short steps, no faster than a rate of bytes.
+//! Background jobs ("chores") of a volume server. They run one at a time, in short steps, limited to a byte
+//! rate.
 //!
-//! What comes next is decided by `due`, without I/O. A chore is an async function over its [`Turn`]: its steps block for a short
-//! while, and between them the disk is left to others. When the server stops it is dropped between two steps, or while it waits
-//! for one, which is done to its end; so it must leave nothing behind that the next start does not clear up.
+//! `due` selects the next job, without I/O. A job is an async function that takes a [`Turn`]. Its steps block
+//! briefly, and it sleeps between them to leave the disk to other work. At shutdown the job is dropped
+//! between steps or while awaiting one, which still runs to completion. A job must therefore leave nothing
+//! that the next startup does not clean up.
 //!
-//! A new one is a kind in [`Chore`], a rule in `due`, and an arm in [`Chores::work`].
+//! To add a job, add a variant to [`Chore`], a rule to `due` and a match arm to [`Chores::work`].
 
 mod compact;
 mod due;
@@ -26,71 +28,67 @@ use crate::store::{Store, StoreConfig};
 use due::Rules;
 use ledger::Ledger;
 
-/// What is done to a volume.
+/// A kind of background job on a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Chore {
-    /// It is written anew without what was deleted, and with whole copies of what is damaged.
+    /// Rewrites the volume without its deleted needles, and replaces corrupt needles with intact copies.
     Compact,
-    /// Every byte of it is read, to see whether it is still whole.
+    /// Scrubs the volume: reads and verifies every byte.
     Verify,
 }
 
-/// How it goes.
+/// The state of a background job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChoreState {
-    /// A step is under way.
+    /// A step is running.
     Busy,
-    /// The disk is left to others for a moment.
+    /// Sleeping between steps to leave the disk to other work.
     Throttled,
-    /// It waits for its turn.
+    /// Waiting to run.
     Idle,
-    /// It has ended well.
+    /// Finished successfully.
     Done,
-    /// It has ended, and the volume is what it was.
+    /// Failed, leaving the volume unchanged.
     Failed,
 }
 
-/// A chore of one volume.
+/// The status of one background job on one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChoreStatus {
-    /// Of which volume.
     pub volume: VolumeId,
-    /// Which.
     pub chore: Chore,
-    /// How it goes.
     pub state: ChoreState,
-    /// So many bytes are done …
+    /// Bytes processed so far.
     pub done_bytes: u64,
-    /// … of so many.
+    /// Total bytes to process.
     pub of_bytes: u64,
-    /// When it last ended since the server started, in milliseconds since 1970.
+    /// When the job last ended, in milliseconds since 1970. `None` if it has not ended since startup.
     pub ended_ms: Option<u64>,
-    /// What came of it then, for people.
+    /// A human-readable result of the last run.
     pub result: String,
-    /// Damaged needles that it has met, those included that could be mended.
+    /// Corrupt needles found, including those that were repaired.
     pub damaged: u64,
 }
 
-/// Why a chore is not taken on.
+/// Why a request for a job is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChoreError {
-    /// No such volume here, or none that can be opened.
+    /// The volume does not exist on this server, or cannot be opened.
     #[error("volume {0} is not on this server, or can't be opened here")]
     NoVolume(VolumeId),
-    /// Only what takes no more appends is compacted.
+    /// Only sealed volumes are compacted.
     #[error("volume {0} is not sealed on this server: seal it first")]
     NotSealed(VolumeId),
-    /// Another server's copy is still being copied here.
+    /// The volume is still being copied from another server.
     #[error("volume {0} is being filled on this server: every needle is compared as it comes")]
     Filling(VolumeId),
 }
 
-/// Why a chore was not done.
+/// Why a job failed.
 #[derive(Debug)]
 pub(crate) struct Undone {
-    /// In words.
     reason: String,
-    /// So many bytes would have had to find room: it was not begun.
+    /// If the job did not start for lack of free space, the bytes that it needed.
     no_room_for: Option<u64>,
 }
 
@@ -100,13 +98,13 @@ impl From<String> for Undone {
     }
 }
 
-/// The background work of one server.
+/// The background job scheduler of one server.
 pub struct Chores {
     replication: Arc<Replication>,
     clock: SharedClock,
     rules: Rules,
     bytes_per_s: u64,
-    /// How long it does nothing where nothing is due, and after a start.
+    /// The polling interval when no job is due, and the delay after startup.
     pause: Duration,
     ledger: Mutex<Ledger>,
     wanted: Notify,
@@ -119,7 +117,7 @@ impl Chores {
             clock,
             rules: Rules { garbage_percent: config.compact_garbage_percent, scrub_every: config.scrub_every },
             bytes_per_s: config.chore_bytes_per_s,
-            // Whoever wants volumes read more often than it looks has it look more often.
+            // Poll at least once per scrub interval.
             pause: if config.scrub_every.is_zero() {
                 CHORES_LOOK
             } else {
@@ -130,10 +128,8 @@ impl Chores {
         })
     }
 
-    /// Wants a sealed volume compacted, however little that brings. Whether it is, [`Chores::status`] tells.
-    ///
-    /// # Errors
-    /// `NoVolume`, `NotSealed`.
+    /// Requests the compaction of a sealed volume, however little garbage it has. [`Chores::status`] reports
+    /// the result.
     pub fn compact(&self, id: VolumeId) -> Result<(), ChoreError> {
         let state = self.replication.store().state(id).ok_or(ChoreError::NoVolume(id))?;
         if state.sealed.is_none() || state.filling {
@@ -143,10 +139,7 @@ impl Chores {
         Ok(())
     }
 
-    /// Wants a volume read from its beginning to its end now, whenever that was done last. One that is being read is read on.
-    ///
-    /// # Errors
-    /// `NoVolume`, `Filling`.
+    /// Requests a full scrub of a volume, regardless of when it was last scrubbed. A running scrub continues.
     pub fn verify(&self, id: VolumeId) -> Result<(), ChoreError> {
         let state = self.replication.store().state(id).ok_or(ChoreError::NoVolume(id))?;
         if state.filling {
@@ -156,7 +149,7 @@ impl Chores {
         Ok(())
     }
 
-    /// What is under way, what waits, and how the last chores of each volume ended since the server started.
+    /// Returns the running and waiting jobs, and the last result of each job since startup.
     pub fn status(&self) -> Vec<ChoreStatus> {
         self.ledger.lock().status()
     }
@@ -166,7 +159,7 @@ impl Chores {
         self.wanted.notify_one();
     }
 
-    /// Until `stopped` says so.
+    /// Runs jobs until `stopped` is set.
     pub(crate) async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         tokio::select! {
             () = stopping(&mut stopped) => {}
@@ -175,11 +168,11 @@ impl Chores {
     }
 
     async fn work(&self) {
-        // A start has other things to do first.
+        // Let the rest of the startup finish first.
         let _ = tokio::time::timeout(self.pause, self.wanted.notified()).await;
         loop {
             let Some((volume, chore)) = self.next() else {
-                // Somebody wants something, or it is time to look again: the same.
+                // A request and a timeout both lead to another check.
                 let _ = tokio::time::timeout(self.pause, self.wanted.notified()).await;
                 continue;
             };
@@ -219,26 +212,25 @@ impl Chores {
     }
 }
 
-/// A chore's place in the loop.
+/// The context of a running job.
 pub(crate) struct Turn<'a> {
     chores: &'a Chores,
-    /// Whose turn it is.
     pub volume: VolumeId,
     chore: Chore,
-    /// Somebody has asked for it.
+    /// Whether the job was requested rather than started automatically.
     pub is_wanted: bool,
 }
 
 impl Turn<'_> {
-    /// The other servers, and this one's volumes.
+    /// Gives access to the other replicas and the local store.
     pub fn replication(&self) -> &Arc<Replication> {
         &self.chores.replication
     }
 
-    /// Does something short where it may block, to its end whether anybody waits for it or not.
+    /// Runs a short step on a blocking thread. The step completes even if the future is dropped.
     ///
     /// # Errors
-    /// A fault of the program, in words.
+    /// Returns a message if the thread failed, which indicates a bug.
     pub async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> T + Send + 'static,
@@ -248,23 +240,23 @@ impl Turn<'_> {
         done.await.map_err(|_| "a thread of the program failed".to_owned())
     }
 
-    /// Whether somebody waits for another chore, or one of another kind is due: one that can stop anywhere should.
+    /// Whether another job is requested, or a job of another kind is due. A resumable job should then yield.
     pub fn is_in_the_way(&self) -> bool {
         let is_wanted = self.chores.ledger.lock().wanted().is_some();
         is_wanted || self.chores.next().is_some_and(|(_, chore)| chore != self.chore)
     }
 
-    /// So many damaged needles were met.
+    /// Reports the number of corrupt needles found so far.
     pub fn has_met(&self, damaged: usize) {
         self.tell(|status| status.damaged = damaged as u64);
     }
 
-    /// For [`Turn::rest`]: when a step begins.
+    /// Returns the monotonic time, to pass to [`Turn::rest`] as the start of a step.
     pub fn now(&self) -> Duration {
         self.chores.clock.monotonic()
     }
 
-    /// After a step that has moved so many bytes of the disk: tells how far the chore is, and leaves the disk to others.
+    /// Reports progress and sleeps to enforce the rate limit, after a step that read or wrote `moved_bytes`.
     pub async fn rest(&self, began: Duration, moved_bytes: u64, done_bytes: u64, of_bytes: u64) {
         self.tell(|status| {
             status.state = ChoreState::Throttled;
@@ -280,8 +272,8 @@ impl Turn<'_> {
     }
 }
 
-/// How long a step is rested from, so that the rate holds, where there is one; for longer where it took long: then it has met
-/// others at the disk.
+/// The pause after a step. It enforces the rate limit, if there is one. It is longer after a slow step, which
+/// suggests contention for the disk.
 fn rest(moved_bytes: u64, took: Duration, bytes_per_s: u64) -> Duration {
     let at_rate = moved_bytes.saturating_mul(1_000_000).checked_div(bytes_per_s);
     let at_rate = Duration::from_micros(at_rate.unwrap_or_default());

@@ -1,11 +1,12 @@
-//! Reading a volume through, step by step.
+//! The background job that scrubs a volume.
 
 use super::Turn;
 
-/// Gives in words what came of it; `None` where something else is more urgent: it goes on later where it stands.
+/// Returns a description of the result, or `None` if the scrub yielded to a more urgent job and will resume
+/// later.
 pub(super) async fn run(turn: &Turn<'_>) -> Result<Option<String>, String> {
     let (id, is_wanted) = (turn.volume, turn.is_wanted);
-    // Somebody who asks wants to know of all of it.
+    // A requested scrub covers the whole volume.
     let begun = turn.blocking(move |store| store.scrub(id, is_wanted)).await?;
     let mut pass = begun.map_err(|error| error.to_string())?;
     loop {
@@ -23,7 +24,7 @@ pub(super) async fn run(turn: &Turn<'_>) -> Result<Option<String>, String> {
         if step.is_over {
             return Ok(Some(pass.result()));
         }
-        // What somebody has asked for is done to its end.
+        // A requested scrub never yields.
         if step.is_noted && !turn.is_wanted && turn.is_in_the_way() {
             return Ok(None);
         }

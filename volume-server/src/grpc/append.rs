@@ -1,4 +1,4 @@
-//! Appends: batches of small needles, and one large needle in parts.
+//! Append handlers: batches of small needles, and one large needle streamed in parts.
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -16,7 +16,7 @@ use super::failure;
 use crate::server::VolumeServer;
 use crate::store::{Answers, AppendError, NewNeedle};
 
-/// Parts of a stream may be small, but not so small that their list outweighs the data.
+/// The minimum average size of a stream's parts, which keeps the list of parts small relative to the data.
 const PART_BYTES_LEAST: usize = 4096;
 
 pub(super) fn invalid(text: impl Into<String>) -> Failure {
@@ -24,7 +24,7 @@ pub(super) fn invalid(text: impl Into<String>) -> Failure {
 }
 
 impl VolumeServer {
-    /// Each needle succeeds or fails alone.
+    /// Each needle succeeds or fails independently.
     pub(super) async fn append_items(
         &self,
         request: v1::AppendBatchRequest,
@@ -44,7 +44,7 @@ impl VolumeServer {
         Ok(grouped.append(|volume, needles| self.replication.append(volume, needles)).await)
     }
 
-    /// One needle in parts. Nothing is stored unless the end message came and agrees.
+    /// Appends one streamed needle. Nothing is stored unless the end message arrives and matches the data.
     pub(super) async fn append_stream(&self, mut parts: Streaming<v1::AppendPart>) -> Result<(), Failure> {
         let Some(Part::Head(head)) = next(&mut parts).await? else {
             return Err(invalid("an append begins with its head"));
@@ -56,14 +56,15 @@ impl VolumeServer {
         let (volume, epoch) = (VolumeId(head.volume), Epoch(head.epoch));
         self.leases.check(&head.lease, volume, epoch)?;
         let key = NeedleKey::from_wire("append_head.key", &head.key)?;
-        // Before the bytes come: most refusals are known by now.
+        // Check before receiving the data, since most rejections are already known.
         self.store.may_append(volume, epoch).map_err(failure::append)?;
         let mut room = None;
         if let Some(state) = self.store.state(volume) {
             self.replication.may_lead(volume, &state).map_err(failure::append)?;
-            // Before the memory of all: who waits for a silent replica must hold nothing that other volumes need.
+            // Take the per-replica budget before the shared one. An append that waits for an unresponsive
+            // replica must not hold memory that other volumes need.
             room = self.replication.room(volume, &state, head.length).await;
-            // That replica may have been given up meanwhile.
+            // That replica may have been marked as failed during the wait.
             self.replication.may_lead(volume, &state).map_err(failure::append)?;
         }
         let closing = || failure::append(AppendError::Closing);
@@ -72,8 +73,8 @@ impl VolumeServer {
         let (data, sums) = receive(&mut parts, length).await?;
         let needle = NewNeedle::new(epoch, key, Cookie(head.cookie), head.codec, data, Some(sums))
             .map_err(failure::append)?;
-        // In a task, with what it was paid for: a writer that goes away, having found another volume, must not free the
-        // memory of what is still under way to a silent replica.
+        // The task owns the permits. If the writer cancels because another volume succeeded, the budget must
+        // stay reserved while the data is still in flight to an unresponsive replica.
         let replication = self.replication.clone();
         let task = tokio::spawn(async move {
             let answers = replication.append(volume, vec![needle]).await;
@@ -85,7 +86,7 @@ impl VolumeServer {
     }
 }
 
-/// The needles of a batch by their volumes, and a place for each one's result.
+/// The needles of a batch grouped by volume, with a result slot for each.
 pub(super) struct Grouped {
     results: Vec<Result<(), Failure>>,
     volumes: Vec<(VolumeId, Vec<usize>, Vec<NewNeedle>)>,
@@ -103,7 +104,7 @@ impl Grouped {
     pub fn add(&mut self, volume: VolumeId, needle: NewNeedle) {
         let at = self.results.len();
         self.results.push(Ok(()));
-        // A batch names one volume, rarely two: a list is looked through faster than a map.
+        // A batch rarely names more than one volume, so a linear search is faster than a map.
         match self.volumes.iter_mut().find(|(id, _, _)| *id == volume) {
             Some((_, places, needles)) => {
                 places.push(at);
@@ -113,7 +114,7 @@ impl Grouped {
         }
     }
 
-    /// Appends all volumes' needles at once.
+    /// Appends to all volumes concurrently.
     pub async fn append<F: Future<Output = Answers>>(
         self,
         append: impl Fn(VolumeId, Vec<NewNeedle>) -> F,
@@ -153,7 +154,7 @@ pub(super) async fn next(parts: &mut Streaming<v1::AppendPart>) -> Result<Option
     }
 }
 
-/// The data up to the end message, and their sums, both as the end message says.
+/// Receives the data and computes its checksums. Verifies the length and CRC32C against the end message.
 pub(super) async fn receive(
     parts: &mut Streaming<v1::AppendPart>,
     length: usize,
@@ -165,7 +166,7 @@ pub(super) async fn receive(
     let (mut data, mut got, mut sums) = (Vec::new(), 0, Sums::default());
     loop {
         match next(parts).await? {
-            // A cancelled call looks like this, too: without its end it is none.
+            // A cancelled call also ends this way, so a stream without an end message is never stored.
             None => return Err(cut(got)),
             Some(Part::Head(_)) => return Err(invalid("an append has one head")),
             Some(Part::Data(part)) => {

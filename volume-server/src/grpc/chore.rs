@@ -1,4 +1,4 @@
-//! Background work that somebody asks for.
+//! The handler for requests to run a background job.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
@@ -10,7 +10,7 @@ use crate::chores::{Chore, ChoreError, ChoreState, ChoreStatus};
 use crate::server::VolumeServer;
 
 impl VolumeServer {
-    /// Takes a chore on, unless it is only looked at, and says how it goes.
+    /// Requests the job, unless `only_look` is set, and returns its status.
     pub(super) fn ask_for_chore(
         &self,
         request: Request<v1::ChoreRequest>,

@@ -1,4 +1,4 @@
-//! What a server that fills a volume asks of its sources.
+//! Client calls that list and read needles on other replicas, for repair.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -11,25 +11,25 @@ use hay_proto::rpc::{DynVolume, alone, to_failure};
 use hay_proto::v1;
 use tonic::Request;
 
-/// (key, cookie, bytes of data)
+/// A needle's key, cookie and data length.
 pub(crate) type Name = (NeedleKey, Cookie, u32);
 
-/// Where a source's next page begins, and in which writing of the volume.
+/// A listing cursor: the offset of the next page, and the source's incarnation to which it refers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     incarnation: Bytes,
     offset: u64,
 }
 
-/// One page of a source's names.
+/// One page of a source's needle names.
 pub(crate) struct Page {
     pub names: Vec<Name>,
-    /// `None` after the last.
+    /// `None` on the last page.
     pub next: Option<Place>,
     pub incomplete: bool,
 }
 
-/// A needle that arrived as its source sent it.
+/// A needle received from a source, with its transfer checksum verified.
 pub(crate) struct Copied {
     pub name: Name,
     pub codec: u32,
@@ -37,7 +37,8 @@ pub(crate) struct Copied {
     pub sums: Sums,
 }
 
-/// From the first page on where the source has compacted the volume meanwhile: its places are others then.
+/// Lists one page. Restarts from the first page if the source has compacted the volume, which changes its
+/// offsets.
 pub(crate) async fn list(source: &DynVolume, volume: VolumeId, from: Option<Place>) -> Result<Page, Failure> {
     let limit = LIST_NEEDLES_PAGE_MAX as u32;
     let page = |from| async move {
@@ -70,7 +71,7 @@ fn item(volume: VolumeId, (key, cookie, _): Name) -> v1::ReadItem {
     }
 }
 
-/// One needle, however large.
+/// Reads one needle of any size.
 pub(crate) async fn read_one(source: &DynVolume, volume: VolumeId, name: Name) -> Result<Copied, Failure> {
     if name.2 as usize > APPEND_UNARY_BYTES_MAX {
         return read_large(source, volume, name).await;
@@ -79,7 +80,7 @@ pub(crate) async fn read_one(source: &DynVolume, volume: VolumeId, name: Name) -
     read.unwrap_or_else(|| Err(Failure::new(ErrorCode::Unavailable, "a source answered with nothing")))
 }
 
-/// Small needles, in one call; each comes or fails alone.
+/// Reads small needles in one call. Each succeeds or fails independently.
 pub(crate) async fn read_small(
     source: &DynVolume,
     volume: VolumeId,
@@ -103,7 +104,7 @@ pub(crate) async fn read_small(
     Ok(checked.collect())
 }
 
-/// A large needle, as a stream.
+/// Reads a large needle as a stream.
 pub(crate) async fn read_large(source: &DynVolume, volume: VolumeId, name: Name) -> Result<Copied, Failure> {
     let reply = source.read(Request::new(item(volume, name))).await.map_err(|status| to_failure(&status))?;
     let (mut stream, mut parts, mut codec) = (reply.into_inner(), Vec::new(), 0);

@@ -1,4 +1,4 @@
-//! Deletes needles that nobody refers to any more.
+//! The handler that deletes unreferenced needles.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
@@ -14,7 +14,7 @@ use crate::store::{AppendError, DeleteError};
 type Name = (NeedleKey, Cookie);
 
 impl VolumeServer {
-    /// For each needle in its order whether this server has it no more.
+    /// Returns one result per needle, in request order. `Ok` means that this server no longer has the needle.
     pub(super) async fn delete_needles(
         &self,
         request: v1::DeleteBatchRequest,
@@ -37,8 +37,8 @@ impl VolumeServer {
     }
 }
 
-/// Deletes `names`, and adds to `results` what became of each. Where one of them is in the way of the others, these are deleted
-/// all the same. Blocks.
+/// Deletes `names` and appends a result for each. A needle that causes a read error does not prevent the
+/// deletion of the others. Blocks.
 fn delete(
     replication: &Replication,
     volume: VolumeId,
@@ -48,7 +48,8 @@ fn delete(
     let refused = match delete_together(replication, volume, names) {
         Ok(()) => return results.extend(names.iter().map(|_| Ok(()))),
         Err(DeleteError::Io { .. }) if names.len() > 1 => {
-            // A damaged record, mostly, which may be any of those that its place in the index stands for.
+            // Usually a corrupt record, which could be any needle with that hash. Bisect to isolate the
+            // affected names.
             let (one, other) = names.split_at(names.len() / 2);
             delete(replication, volume, one, results);
             return delete(replication, volume, other, results);
@@ -59,15 +60,16 @@ fn delete(
 }
 
 fn delete_together(replication: &Replication, volume: VolumeId, names: &[Name]) -> Result<(), DeleteError> {
-    // Whoever hears that a needle is deleted everywhere forgets it. One that is only not here, where this replica was left behind
-    // or is being filled, may come back.
+    // The caller forgets a needle once every replica reports it deleted. A stale or filling replica must not
+    // report that, because a needle missing here may still be copied in.
     let may_say_so = || match replication.store().state(volume) {
         Some(_) if !replication.may_say_absent(volume) => Err(AppendError::Unconfirmed(volume)),
         _ => Ok(()),
     };
     may_say_so()?;
     match replication.store().delete(volume, names.to_vec()) {
-        // It is not among what can be read. If it ever can be again it is a needle that nobody names, and goes like those.
+        // `Lost` means that the needle is not among the readable records. If it becomes readable again, it is
+        // an orphan and is collected as one.
         Ok(_) | Err(DeleteError::Lost { .. }) => Ok(may_say_so()?),
         Err(error) => Err(error),
     }

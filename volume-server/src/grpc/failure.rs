@@ -1,4 +1,4 @@
-//! The one map from the store's errors to codes.
+//! Maps the store's errors to error codes.
 
 use hay_common::error::{ErrorCode, Failure};
 
@@ -16,7 +16,7 @@ pub(crate) fn append(error: AppendError) -> Failure {
         AppendError::Codec(_) => ErrorCode::InvalidArgument,
         AppendError::StorageFull => ErrorCode::StorageFull,
         AppendError::Overloaded(_) => ErrorCode::Overloaded,
-        // Not "unavailable", by which writers would avoid this server: it is well, the volume alone is not.
+        // Not `Unavailable`, which would make writers avoid this server. Only the volume is affected.
         AppendError::ReplicaFailed { .. } | AppendError::ReplicaRefused { .. } | AppendError::Filling(_) => {
             ErrorCode::VolumeNotWritable
         }
@@ -41,7 +41,7 @@ pub(crate) fn read(error: ReadError) -> Failure {
         ReadError::Absent(_) => ErrorCode::NotFound,
         ReadError::OutOfRange { .. } => ErrorCode::RangeNotSatisfiable,
         ReadError::Corrupt { .. } | ReadError::Lost(_) | ReadError::Broken { .. } => ErrorCode::Corrupt,
-        // Another replica may have it; the same one may after a restart.
+        // Another replica may have the needle, or this one after a restart.
         ReadError::Io { .. } | ReadError::Closing | ReadError::Unconfirmed(_) => ErrorCode::Unavailable,
     };
     let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Heartbeat messages.
+//! Heartbeat messages and their wire conversion.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -18,7 +18,7 @@ use crate::replicate::standing::Part;
 use crate::replicate::{Confirmation, Fill, Member};
 use crate::store::VolumeInfo;
 
-/// What a volume server says of itself.
+/// A volume server's status report to the masters.
 pub(crate) struct Report {
     pub full: bool,
     pub node: NodeId,
@@ -30,14 +30,14 @@ pub(crate) struct Report {
     pub volumes: Vec<VolumeInfo>,
     pub removed: Vec<VolumeId>,
     pub space: Space,
-    /// Of the free space, what is left free.
+    /// The part of the free space that the server keeps in reserve.
     pub reserve_bytes: u64,
     pub digest: u64,
     pub sequence: u64,
     pub instance: u128,
 }
 
-/// What a master says.
+/// A command from a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Command {
     Create { volume: VolumeId, epoch: Epoch, class: SizeClass, members: Vec<Member> },
@@ -49,7 +49,7 @@ pub(crate) enum Command {
     Unknown,
 }
 
-/// Opens a stream to a master.
+/// Opens a heartbeat stream to a master.
 pub(crate) async fn open(
     master: &DynMaster,
     reports: mpsc::Receiver<Report>,
@@ -79,7 +79,6 @@ fn to_wire(report: Report) -> v1::HeartbeatReport {
     }
 }
 
-/// One volume in a report.
 pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
     v1::VolumeReport {
         id: info.id.0,
@@ -105,7 +104,7 @@ pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
 }
 
 fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
-    // Of a newer master. A stream that ended here would begin and end again for ever.
+    // Ignore commands from a newer master. Failing here would make the stream reconnect forever.
     let Some(command) = message.command else { return Ok(Command::Unknown) };
     Ok(match command {
         Wire::Create(create) => Command::Create {

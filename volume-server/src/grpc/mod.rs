@@ -1,4 +1,4 @@
-//! The volume service over the core: messages in, messages out.
+//! The gRPC volume service: converts between messages and calls to the core.
 
 mod append;
 mod chore;
@@ -68,7 +68,7 @@ impl Volume for VolumeServer {
         let mut parts = request.into_inner();
         let stored = self.follow_stream(from, &mut parts).await;
         if stored.is_err() {
-            // An answer before the end of what is sent may be lost with the stream.
+            // A reply sent before the request stream ends may be lost when the stream closes.
             replicate::drain(&mut parts).await;
         }
         Ok(Response::new(v1::ReplicateReply { failure: stored.err().map(Into::into) }))
@@ -122,8 +122,8 @@ fn append_results(results: Vec<Result<(), hay_common::error::Failure>>) -> Vec<v
     results.into_iter().map(|result| v1::AppendResult { failure: result.err().map(Into::into) }).collect()
 }
 
-/// A volume that can't be opened shows in the status, with its reason; its class and incarnation are not known. The
-/// masters do not hear of it: to them it is missing, which it is.
+/// Describes a volume that cannot be opened, for the status reply. Its class and incarnation are unknown.
+/// Heartbeats omit such volumes, so the masters correctly treat them as missing.
 fn broken_report(broken: &crate::store::BrokenVolume) -> v1::VolumeReport {
     v1::VolumeReport {
         id: broken.id.0,

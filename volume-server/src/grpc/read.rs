@@ -1,4 +1,4 @@
-//! Reads: several small ranges in one answer, or one range in parts.
+//! Read handlers: several small ranges in one reply, or one range streamed in parts.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,13 +19,14 @@ use crate::replicate::Replication;
 use crate::server::VolumeServer;
 use crate::store::{Located, NeedleParts, ReadError, Span, Store};
 
-/// Needles of one batch that are in memory at once.
+/// The number of concurrent reads per batch.
 const READS_AT_ONCE: usize = 8;
 
-// What an answer keeps of a needle is less than twice what it gives of it: one batch never waits for itself.
+// A reply retains less than twice the bytes that it returns of a needle, so a single batch always fits the
+// budget.
 const _: () = assert!(4 * RPC_MESSAGE_BYTES_MAX <= READ_BATCHES_BYTES_MAX);
 
-/// What an item asks for.
+/// A parsed `ReadItem`.
 struct Wanted {
     volume: VolumeId,
     key: NeedleKey,
@@ -59,7 +60,7 @@ fn part(data: Bytes, codec: u8, checksum: bool) -> v1::ReadPart {
 }
 
 impl VolumeServer {
-    /// Where a needle may be.
+    /// Looks up the needle in the index.
     async fn locate(&self, wanted: &Wanted) -> Result<Located, Failure> {
         let located = self.store.locate(wanted.volume, wanted.key, wanted.cookie).await;
         located.map_err(|error| self.refusal(error))
@@ -69,13 +70,13 @@ impl VolumeServer {
         refusal(&self.store, &self.replication, error)
     }
 
-    /// Each item succeeds or fails alone.
+    /// Each item succeeds or fails independently.
     pub(super) async fn read_items(&self, items: Vec<v1::ReadItem>) -> Result<Vec<v1::ReadResult>, Failure> {
         if items.len() > RPC_BATCH_ITEMS_MAX {
             let text = format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
-        // The index knows lengths within a quarter: what is too much shows for certain once it is read.
+        // The index overestimates lengths by up to a quarter, so the exact limit is enforced after reading.
         let mut room = 2 * RPC_MESSAGE_BYTES_MAX;
         let mut planned = Vec::with_capacity(items.len());
         for item in &items {
@@ -83,14 +84,14 @@ impl VolumeServer {
         }
         let held = planned.iter().flatten().map(Planned::held_bytes).sum::<usize>();
         let held = held.min(READ_BATCHES_BYTES_MAX);
-        // All at once: batches that held some and waited for more could wait for one another. Given back when the
-        // answer is handed over: from then on its bytes are its reader's.
+        // Acquire the whole budget at once, because batches holding partial budgets could deadlock. It is
+        // released when the reply is returned to the caller, which then owns the bytes.
         let budget = self.batch_budget.acquire_many(held as u32).await;
         let _budget = budget.map_err(|_| failure::read(ReadError::Closing))?;
         let mut results = Vec::with_capacity(planned.len());
         let mut reads =
             stream::iter(planned).map(|planned| self.read_planned(planned)).buffered(READS_AT_ONCE);
-        // A message has room for its ids and texts beside this.
+        // A message has additional space for its ids and texts.
         let mut room = RPC_MESSAGE_BYTES_MAX;
         while let Some(read) = reads.next().await {
             let read = read.and_then(|read| match room.checked_sub(read.data.len()) {
@@ -115,13 +116,13 @@ impl VolumeServer {
         Ok(v1::ReadResult { data: needle.data, codec: u32::from(needle.codec), failure: None, crc32c })
     }
 
-    /// A range in parts of at most 1 MiB, each verified before it is sent.
+    /// Streams a range in parts of at most 1 MiB, each verified before it is sent.
     pub(super) async fn read_stream(&self, item: &v1::ReadItem) -> Result<BoxStream<v1::ReadPart>, Failure> {
         let wanted = Wanted::new(item)?;
         let (span, checksum) = (wanted.span, wanted.checksum);
         let located = self.locate(&wanted).await?;
-        // Readers may stall for minutes. As many as the budget allows hold what they want in memory, or a part of it where that is much;
-        // the others are slower, and hold a small part.
+        // Readers may stall for minutes. While the budget lasts, a reader buffers its whole range, or one
+        // large part of a long range. Other readers use small parts and are slower.
         let held = located.held_bytes(span) as u32;
         let permit = match span.bytes_max(located.length_max()) <= RPC_BULK_PART_BYTES {
             true => self.read_budget.clone().try_acquire_many_owned(held).ok(),
@@ -157,19 +158,20 @@ impl VolumeServer {
                     let rest = range.start + data.len()..range.end;
                     Some((Ok(part(data, source.codec(), checksum)), (source, rest)))
                 }
-                // An empty rest ends the stream after its error.
+                // An empty range ends the stream after the error.
                 Err(failure) => Some((Err(to_status(failure)), (source, range.end..range.end))),
             }
         })))
     }
 }
 
-/// Why a needle is not read. Whoever hears from all copies that it is damaged, or not there, writes it down as lost. So
-/// that says only a replica that is confirmed; what another one has lost may be whole where it should be asked for.
+/// Converts a read error. A caller records a needle as lost when every replica reports it corrupt or absent,
+/// so only a confirmed replica may report that. What an unconfirmed one has lost may be intact on the current
+/// members.
 fn refusal(store: &Store, replication: &Replication, error: ReadError) -> Failure {
     failure::read(match error {
         ReadError::Absent(id) if !replication.may_say_absent(id) => ReadError::Unconfirmed(id),
-        // It is being copied from those that are to be asked.
+        // The volume is being copied here, so the caller should ask its sources.
         ReadError::Lost(id) if store.filling_in(id).is_some() => ReadError::Unconfirmed(id),
         ReadError::Lost(id) | ReadError::Corrupt { volume: id, .. } if !replication.may_say_damaged(id) => {
             ReadError::Unconfirmed(id)
@@ -178,7 +180,7 @@ fn refusal(store: &Store, replication: &Replication, error: ReadError) -> Failur
     })
 }
 
-/// Bytes that give their budget back when the last reader of a slice of them has gone.
+/// Bytes that release their memory budget when the last slice of them is dropped.
 struct Held {
     data: Bytes,
     _permit: OwnedSemaphorePermit,
@@ -190,17 +192,17 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-/// Bytes with what was taken for them.
+/// Attaches `permit` to `data`.
 fn paid(data: Bytes, mut permit: OwnedSemaphorePermit) -> Bytes {
     let held = permit.num_permits();
-    // Less than half of what was read is a copy.
+    // A range that is less than half of the bytes read has been copied out, so release the excess.
     if data.len() < held / 2 {
         drop(permit.split(held - data.len()));
     }
     Bytes::from_owner(Held { data, _permit: permit })
 }
 
-/// What was asked for, in memory or still on disk.
+/// The requested range, either in memory or still on disk.
 enum Source {
     Held {
         data: Bytes,
@@ -208,7 +210,7 @@ enum Source {
     },
     Parts {
         parts: NeedleParts,
-        /// Each part pays for itself.
+        /// Each part acquires its own permits.
         budget: Arc<Semaphore>,
         store: Arc<Store>,
         replication: Arc<Replication>,
@@ -230,7 +232,7 @@ impl Source {
         }
     }
 
-    /// The first part of `range`.
+    /// Returns the first part of `range`.
     async fn part(&self, range: Range<usize>) -> Result<Bytes, Failure> {
         match self {
             Self::Held { data, .. } => {
@@ -250,7 +252,7 @@ impl Source {
     }
 }
 
-/// One item of a batch, which may fit the answer.
+/// A batch item that has been located and may fit in the reply.
 struct Planned {
     located: Located,
     span: Span,
@@ -268,7 +270,7 @@ fn too_much() -> Failure {
     Failure::new(ErrorCode::TooLarge, text)
 }
 
-/// Looks at the index alone; takes what the item's answer may need from `room`.
+/// Locates an item using only the index, and subtracts its maximum reply size from `room`.
 async fn plan(server: &VolumeServer, item: &v1::ReadItem, room: &mut usize) -> Result<Planned, Failure> {
     let wanted = Wanted::new(item)?;
     let located = server.locate(&wanted).await?;

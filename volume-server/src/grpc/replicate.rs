@@ -1,5 +1,5 @@
-//! Replication, both ends: needles from the server that took an append to the other replicas, and names for one that is
-//! being filled.
+//! Both ends of the replication calls, which forward needles from the server that received an append to the
+//! other replicas. Also lists needle names for repair.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use super::failure;
 use crate::server::VolumeServer;
 use crate::store::{Answers, AppendError, NewNeedle};
 
-/// Sends small needles; one result each, in their order.
+/// Sends small needles and returns one result for each, in order.
 pub(crate) async fn send_batch(
     server: &DynVolume,
     volume: VolumeId,
@@ -39,7 +39,7 @@ fn item(volume: VolumeId, needle: NewNeedle) -> v1::ReplicateItem {
     let NewNeedle { epoch, key, cookie, codec, mut parts, sums, .. } = needle;
     let data = match parts.len() {
         1 => parts.pop().unwrap_or_default(),
-        // A small needle that came as a stream of parts: rare, and short.
+        // A small needle that arrived as a stream. This is rare, and the copy is cheap.
         _ => Bytes::from(parts.concat()),
     };
     let item = v1::AppendItem {
@@ -53,7 +53,7 @@ fn item(volume: VolumeId, needle: NewNeedle) -> v1::ReplicateItem {
     v1::ReplicateItem { item: Some(item), crc32c: sums.total() }
 }
 
-/// Sends a large needle in the parts that it came in: nothing is copied. The inner failure is the replica's answer.
+/// Streams a large needle in its original parts, without copying. The inner result is the replica's reply.
 pub(crate) async fn send_stream(
     server: &DynVolume,
     volume: VolumeId,
@@ -79,7 +79,7 @@ pub(crate) async fn send_stream(
     Ok(reply.into_inner().failure.map_or(Ok(()), |failure| Err(failure.into())))
 }
 
-/// Takes in what is left of a needle that is not stored, and keeps none of it.
+/// Reads and discards the rest of a rejected needle's stream.
 pub(super) async fn drain(parts: &mut Streaming<v1::AppendPart>) {
     let mut left = NEEDLE_BYTES_MAX;
     while let Ok(Some(part)) = next(parts).await {
@@ -91,14 +91,14 @@ pub(super) async fn drain(parts: &mut Streaming<v1::AppendPart>) {
     }
 }
 
-/// Who sends: only a server that is a member of the volume may.
+/// Returns the sender's node id. Only members of a volume may replicate to it.
 pub(super) fn sender<T>(request: &Request<T>) -> Result<NodeId, Failure> {
     let peer = request.extensions().get::<Peer>();
     peer.map(|peer| peer.node).ok_or_else(|| CredentialError::Missing.into())
 }
 
 impl VolumeServer {
-    /// Stores needles that another replica sends; each succeeds or fails alone.
+    /// Stores needles forwarded by another replica. Each succeeds or fails independently.
     pub(super) async fn follow_items(
         &self,
         from: NodeId,
@@ -117,7 +117,8 @@ impl VolumeServer {
         Ok(grouped.append(|volume, needles| self.stored(volume, needles)).await)
     }
 
-    /// A replica that was sealed in a higher epoch says so, and not that it can't be written to: that would be a failure.
+    /// Appends locally. If the volume was sealed in a higher epoch, returns `StaleEpoch` instead of `Sealed`,
+    /// which the sender would treat as a replica failure.
     async fn stored(&self, volume: VolumeId, needles: Vec<NewNeedle>) -> Answers {
         let epochs: Vec<Epoch> = needles.iter().map(NewNeedle::epoch).collect();
         let answers = self.store.append(volume, needles).await.into_iter().zip(epochs);
@@ -150,7 +151,7 @@ impl VolumeServer {
         Ok((volume, needle.map_err(failure::append)?))
     }
 
-    /// Stores a large needle that another replica sends.
+    /// Stores a large needle forwarded by another replica.
     pub(super) async fn follow_stream(
         &self,
         from: NodeId,
@@ -168,7 +169,8 @@ impl VolumeServer {
         self.replication.may_follow(volume, from).map_err(failure::append)?;
         let allowed = self.store.may_append(volume, epoch);
         allowed.map_err(|error| failure::append(self.fenced(epoch, error)))?;
-        // A budget of its own: two servers whose writers' streams wait for each other's room would wait for ever.
+        // Use a separate budget. Two servers whose client streams waited for each other's append budget would
+        // deadlock.
         let permits = self.replica_budget.clone().acquire_many_owned(head.length).await;
         let _budget = permits.map_err(|_| failure::append(AppendError::Closing))?;
         let (data, sums) = receive(parts, length).await?;
@@ -178,8 +180,8 @@ impl VolumeServer {
         answer.unwrap_or(Err(AppendError::Closing)).map_err(failure::append)
     }
 
-    /// A page of names, for a replica that is being filled. Only a confirmed replica that takes nothing any more is a source; whoever wants it
-    /// as it stands takes what there is.
+    /// Lists a page of needle names for a replica that is being filled. Only a sealed, confirmed replica may
+    /// act as a source, unless the caller sets `as_it_stands`.
     pub(super) async fn list_names(
         &self,
         request: v1::ListNeedlesRequest,

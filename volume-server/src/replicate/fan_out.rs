@@ -1,4 +1,4 @@
-//! One append on all replicas.
+//! Fans an append out to all replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::limits::REPLICATE_BYTES_PER_S_MIN;
 use crate::store::{Answers, AppendError, NewNeedle};
 
 impl Replication {
-    /// Stores needles here and on every other replica of the volume. One that succeeded is on all their disks.
+    /// Stores needles on this server and on every other replica. A needle succeeds only if all of them stored
+    /// it.
     pub async fn append(self: &Arc<Self>, id: VolumeId, needles: Vec<NewNeedle>) -> Answers {
         let Some(state) = self.store.state(id) else {
             return vec![Err(AppendError::NoVolume(id)); needles.len()];
@@ -37,12 +38,12 @@ impl Replication {
         let own = async {
             let answers = self.store.append(id, admitted).await;
             if answers.contains(&Err(AppendError::StorageFull)) {
-                // Writing goes on elsewhere, where all replicas have room.
+                // Writers must move to a volume whose replicas all have free space.
                 self.stop(id, state.epoch, self.node, "the disk of this server is full");
             }
             answers
         };
-        // Two queues rather than one after the other: a sync here costs no more time than the one there.
+        // Run the local and remote appends concurrently, so that their sync latencies overlap.
         let (own, others) = tokio::join!(own, join_all(others));
         let mut places = results.iter_mut().filter(|result| result.is_ok());
         for (at, own) in own.into_iter().enumerate() {
@@ -56,8 +57,8 @@ impl Replication {
         results
     }
 
-    /// Results with the refusals filled in, and the needles that may go. Before anything is sent: a needle of another epoch
-    /// must not look like a replica that failed.
+    /// Returns a result per needle with the rejections filled in, and the needles to store. This runs before
+    /// anything is sent, so that a needle with the wrong epoch does not look like a replica failure.
     fn admit(&self, id: VolumeId, state: &State, needles: Vec<NewNeedle>) -> (Answers, Vec<NewNeedle>) {
         let count = needles.len();
         let allowed = match self.may_lead(id, state) {
@@ -84,7 +85,7 @@ impl Replication {
         (results, admitted)
     }
 
-    /// Begins to send to each other replica; the answers come in the order of the needles.
+    /// Starts sending to each other replica. Each future returns results in needle order.
     fn send_to_others(
         self: &Arc<Self>,
         id: VolumeId,
@@ -100,7 +101,7 @@ impl Replication {
         });
         sent.map(|sent| async move {
             match sent {
-                // The task that sends answers always; without an answer it has met a fault in the program.
+                // The sending task always replies, so a missing reply means a bug.
                 Ok(answers) => answers.await.unwrap_or_else(|_| vec![Err(AppendError::Closing); count]),
                 Err(error) => vec![Err(error); count],
             }
@@ -119,8 +120,8 @@ impl Replication {
         lane
     }
 
-    /// Large needles, each as a stream of its own; how many there are the budget of the streams they came by decides. In a
-    /// task: a caller that goes away must not leave unsaid that the replica failed.
+    /// Sends each large needle as its own stream. The append stream budget limits their number. A separate
+    /// task does the work, so that a replica failure is recorded even if the caller cancels.
     fn send_large(
         self: &Arc<Self>,
         id: VolumeId,
@@ -131,7 +132,7 @@ impl Replication {
         let (own, needles) = (self.clone(), needles.to_vec());
         tokio::spawn(async move {
             let sent = needles.into_iter().map(|needle| own.send_stream(id, node, needle));
-            // Whoever asked may have gone.
+            // The caller may have cancelled.
             let _ = reply.send(join_all(sent).await);
         });
         Ok(answers)
@@ -148,7 +149,7 @@ impl Replication {
         }
     }
 
-    /// One call with small needles of one epoch or several.
+    /// Sends small needles in one call. Their epochs may differ.
     pub(super) async fn send_batch(&self, id: VolumeId, node: NodeId, needles: Vec<NewNeedle>) -> Answers {
         let epochs: Vec<Epoch> = needles.iter().map(NewNeedle::epoch).collect();
         let call = async { wire::send_batch(&self.peer(node)?, id, needles, REPLICATE_TIMEOUT).await };
@@ -170,8 +171,9 @@ impl Replication {
         judged.map(|(sent, epoch)| sent.map_err(|failure| self.failed(id, epoch, node, failure))).collect()
     }
 
-    /// What an answer of a replica for one needle means. One that is not confirmed yet has just come back: after a restart
-    /// of everything no volume should be sealed for that.
+    /// Interprets a replica's rejection of one needle. `Unavailable` means that the replica is still
+    /// unconfirmed after a restart. That does not stop the volume, or restarting the cluster would seal
+    /// volumes needlessly.
     fn refused(&self, id: VolumeId, epoch: Epoch, node: NodeId, failure: Failure) -> AppendError {
         match failure.code {
             ErrorCode::Unavailable => AppendError::ReplicaRefused { volume: id, reason: failure.message },
@@ -179,13 +181,15 @@ impl Replication {
         }
     }
 
-    /// What a failure of a replica means for the needle, and for the volume.
+    /// Converts a replica's failure into the needle's error. Stops appends on the volume if the replica
+    /// itself is at fault.
     fn failed(&self, id: VolumeId, epoch: Epoch, node: NodeId, failure: Failure) -> AppendError {
         match failure.code {
-            // The replica is well and has said no to this needle. It is not acknowledged, and that is all.
+            // The replica is healthy and rejected only this needle.
             ErrorCode::NeedleExists => AppendError::Exists { volume: id },
             ErrorCode::Overloaded => AppendError::Overloaded(id),
-            // It has taken a seal: it is well, the masters know, and so will this server. Each append asks it again.
+            // The replica is healthy and has been sealed. The masters know, and will notify this server.
+            // Until then, each append asks the replica again.
             ErrorCode::StaleEpoch => AppendError::ReplicaRefused { volume: id, reason: failure.message },
             ErrorCode::DigestMismatch | ErrorCode::TooLarge | ErrorCode::InvalidArgument => {
                 AppendError::ReplicaRefused { volume: id, reason: failure.message }
@@ -199,7 +203,7 @@ impl Replication {
     }
 }
 
-/// How long a replica may take for a large needle of so many bytes.
+/// The timeout for replicating a large needle of this size.
 fn stream_deadline(bytes: usize) -> Duration {
     REPLICATE_TIMEOUT + Duration::from_millis(bytes as u64 * 1000 / REPLICATE_BYTES_PER_S_MIN)
 }
@@ -208,7 +212,7 @@ fn too_slow() -> Failure {
     Failure::new(ErrorCode::DeadlineExceeded, "it did not answer in time")
 }
 
-/// A full disk of one of several servers is no reason to refuse the writer.
+/// Reports a full local disk as a replica failure, so that the writer retries on another volume.
 fn elsewhere(id: VolumeId, error: AppendError) -> AppendError {
     match error {
         AppendError::StorageFull => {

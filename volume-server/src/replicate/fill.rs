@@ -1,8 +1,9 @@
-//! A volume brought to this server, or completed here, by set difference: names of immutable contents are compared, and what
-//! is lacking is copied. May break off anywhere and begin again: what is there already is not copied twice.
+//! Fills: copying a volume to this server, or completing the local replica. Needles are immutable, so a fill
+//! compares names and copies the missing needles. It can be interrupted and restarted without copying
+//! anything twice.
 //!
-//! A needle that no source can give does not keep the others from being copied: the copy is finished then, is marked as one
-//! that may lack needles, and what it lacks is named.
+//! A needle that no source can supply does not stop the fill. The copy is finished and marked incomplete, and
+//! the missing needles are reported by name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +25,12 @@ use crate::limits::{FILL_BATCH_ITEMS, FILL_BYTES_PER_S};
 use crate::server::stopping;
 use crate::store::{AppendError, Begun, NewNeedle, StoreError};
 
-/// A source that has not heard yet of the epoch of the repair is asked so often …
+/// Listing attempts for a source that has not yet learned the repair's epoch.
 const LIST_TRIES: u32 = 5;
-/// … after such pauses.
+/// The pause between those attempts.
 const LIST_PAUSE: Duration = Duration::from_millis(400);
 
-/// What a master wants filled.
+/// A master's command to fill a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fill {
     pub volume: VolumeId,
@@ -37,13 +38,13 @@ pub(crate) struct Fill {
     pub class: SizeClass,
     pub sources: Vec<Member>,
     pub members: Vec<Member>,
-    /// Of the largest copy that there is; 0 where the master does not say.
+    /// The size of the largest existing copy, or 0 if the master did not send it.
     pub size_bytes: u64,
-    /// Each source may have what no other has, and so may what is here.
+    /// The volume is mixed: each source, and the local copy, may hold needles that no other has.
     pub mixed: bool,
 }
 
-/// What a source's list was worth.
+/// Whether a source's listing covered all needles of the volume.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listed {
     Whole,
@@ -51,13 +52,14 @@ enum Listed {
 }
 
 impl Replication {
-    /// Whether a fill should be begun now: it may have failed a moment ago, and masters ask again and again.
+    /// Whether the fill may start now. Masters repeat the command, so a failed fill needs its own backoff.
     pub fn is_fill_due(&self, fill: &Fill) -> bool {
         let Some(entry) = self.known(fill.volume) else { return true };
         entry.lock().filled.is_due(fill.epoch, self.clock.monotonic())
     }
 
-    /// Fills a volume, unless this server is busy with another: the masters ask again.
+    /// Starts a fill in the background. Does nothing if another fill is running, since the masters repeat the
+    /// command.
     pub fn fill(self: &Arc<Self>, fill: Fill, mut stopped: watch::Receiver<bool>) {
         let Ok(place) = self.fills.clone().try_acquire_owned() else { return };
         let own = self.clone();
@@ -84,8 +86,8 @@ impl Replication {
         });
     }
 
-    /// What a fill that broke off leaves behind where it does not go on: what was written anew on a disk without room for the
-    /// rest, and all that the masters have given up.
+    /// Cleans up after a fill that will not resume: a rebuild that ran out of space, or a fill that the
+    /// masters cancelled.
     async fn clear_up(self: &Arc<Self>, volume: VolumeId, error: &FillError) {
         let cleared = match error {
             FillError::GivenUp => self.blocking(move |own| own.store.abort_fill(volume)).await,
@@ -99,7 +101,8 @@ impl Replication {
         }
     }
 
-    /// Masters that have given a fill up say since then, in its epoch, that this server is something else.
+    /// Fails if the masters cancelled the fill, which they do by confirming this server in another role in
+    /// the fill's epoch.
     fn still_wanted(&self, volume: VolumeId, epoch: Epoch) -> Result<(), FillError> {
         match self.known(volume).is_some_and(|entry| entry.lock().standing.has_no_fill(epoch)) {
             true => Err(FillError::GivenUp),
@@ -107,7 +110,8 @@ impl Replication {
         }
     }
 
-    /// Gives what could not be got, in words. `tries`: how often needles could not be read before.
+    /// Runs the fill, and returns a description of any needles that are still missing. `tries` counts earlier
+    /// attempts that failed on unreadable needles.
     async fn fill_now(self: &Arc<Self>, fill: &Fill, tries: u32) -> Result<Option<String>, FillError> {
         let nodes: Vec<NodeId> = fill.members.iter().map(|member| member.node).collect();
         let Fill { volume, epoch, class, size_bytes, .. } = *fill;
@@ -121,7 +125,8 @@ impl Replication {
         let mut work = Work { is_mixed: fill.mixed, ..Work::new(volume, epoch) };
         let (mut best, mut silent) = self.fill_from_all(fill, begun, &mut work).await?;
         if work.and_more {
-            // Another source may have given what one could not, and is not remembered: now only what nobody gave is lacking.
+            // Too many needles failed to track them all, and another source may have supplied some. A second
+            // pass finds those that are really missing.
             work.forget_unread();
             (best, silent) = self.fill_from_all(fill, begun, &mut work).await?;
         }
@@ -130,13 +135,13 @@ impl Replication {
         work.unread.retain(|name, _| unread.binary_search(name).is_ok());
         let lacks = !work.unread.is_empty() || work.and_more || work.is_full;
         if (best == Listed::Incomplete || lacks || fill.mixed) && !silent.is_empty() {
-            // The one that did not answer may have what the others have lost, or never had.
+            // The source that did not answer may hold needles that the others lost or never had.
             return Err(FillError::NoSource(silent.join("; ")));
         }
         if let Some(why) = work.unread.values().flatten().next().filter(|_| tries < FILL_FAILURES_MAX) {
             return Err(FillError::Unread(work.unread.len(), why.clone()));
         }
-        // One that knew of all its needles before it was completed still does, whatever its sources have lost.
+        // A replica that was complete before the fill stays complete, even if its sources are not.
         let is_sure =
             begun == Begun::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
         let incomplete = lacks || best == Listed::Incomplete && !is_sure;
@@ -148,7 +153,7 @@ impl Replication {
         Ok(lacks.then(|| work.lacking()))
     }
 
-    /// Gives the best list that there was, and who gave none and why.
+    /// Copies from all sources. Returns the best listing obtained, and a message for each source that failed.
     async fn fill_from_all(
         self: &Arc<Self>,
         fill: &Fill,
@@ -157,7 +162,8 @@ impl Replication {
     ) -> Result<(Option<Listed>, Vec<String>), FillError> {
         let own = match begun {
             Begun::Anew => {
-                // These may be the only copies of what is here: none is left out because others came first.
+                // These may be the only copies of the local needles, so a full volume is an error here, not a
+                // reason to skip them.
                 work.is_mixed = false;
                 let own = self.fill_from_own(work).await?;
                 work.is_mixed = fill.mixed;
@@ -165,7 +171,7 @@ impl Replication {
             }
             Begun::Filling | Begun::Done => None,
         };
-        // What is whole elsewhere says nothing then of what this copy had.
+        // In a mixed volume, another replica being complete does not mean that it has this copy's needles.
         let is_alone = fill.mixed && begun == Begun::Anew;
         if is_alone && own.is_none() {
             return Err(FillError::Unlisted);
@@ -191,7 +197,8 @@ impl Replication {
         Ok(done.map_err(|_| FillError::Thread)??)
     }
 
-    /// What can be read of the file that is written anew. `None` where it can't be opened.
+    /// Copies the readable needles of the local file that is being rebuilt. Returns `None` if they cannot be
+    /// listed.
     async fn fill_from_own(self: &Arc<Self>, work: &mut Work) -> Result<Option<Listed>, FillError> {
         let volume = work.volume;
         let was_filling = self.store.state(volume).is_none_or(|state| state.filling);
@@ -238,7 +245,8 @@ impl Replication {
         looked.await.map_err(|_| FillError::Thread)
     }
 
-    /// All that this source lists and that is not here. The inner error is the source's: another may do.
+    /// Copies every needle that the source lists and this server lacks. The inner error is the source's, so
+    /// another source may succeed.
     async fn fill_from(
         self: &Arc<Self>,
         source: &Member,
@@ -277,7 +285,7 @@ impl Replication {
         }
     }
 
-    /// Copies needles that fit into one message, or a large one. The inner error is the source's.
+    /// Copies one batch of small needles, or one large needle. The inner error is the source's.
     async fn copy_batch(
         &self,
         server: &DynVolume,
@@ -307,14 +315,14 @@ impl Replication {
         self.put(work, needles, began).await.map(Ok)
     }
 
-    /// Stores what was copied since `began`, no faster than a fill may.
+    /// Stores the needles read since `began`, then sleeps to enforce the fill rate limit.
     async fn put(&self, work: &mut Work, needles: Vec<NewNeedle>, began: Duration) -> Result<(), FillError> {
         self.still_wanted(work.volume, work.epoch)?;
         let bytes: u64 = needles.iter().map(|needle| needle.length() as u64).sum();
         work.copied += needles.len() as u64;
         for answer in self.store.fill(work.volume, needles).await {
             match answer {
-                // Listed by two sources.
+                // `Exists` means that the needle was listed twice.
                 Ok(()) | Err(AppendError::Exists { .. }) => {}
                 Err(AppendError::Full(_)) if work.is_mixed => work.is_full = true,
                 Err(error) => return Err(error.into()),
@@ -327,7 +335,7 @@ impl Replication {
     }
 }
 
-/// Needles that go into one message together; large ones alone.
+/// Groups small needles into batches that fit one message. Each large needle is a batch of its own.
 fn batches(names: Vec<Name>) -> Vec<Vec<Name>> {
     let mut batches: Vec<Vec<Name>> = Vec::new();
     let mut room = 0;

@@ -1,5 +1,5 @@
-//! Small needles on their way to one replica of one volume: what comes while a call is under way is gathered for the next.
-//! No task waits where nothing is to be sent.
+//! Batches the small needles for one replica of one volume. Needles that arrive during a call are sent in the
+//! next one. No task runs while the queue is empty.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,11 +29,11 @@ struct Waiting {
     tickets: VecDeque<Ticket>,
     needles: usize,
     bytes: usize,
-    /// A task is sending, and will look again before it ends.
+    /// A task is sending, and will check the queue again before it exits.
     is_sending: bool,
 }
 
-/// The way to one replica.
+/// The send queue for one replica.
 pub(crate) struct Lane {
     volume: VolumeId,
     pub node: NodeId,
@@ -45,8 +45,8 @@ impl Lane {
         Arc::new(Self { volume, node, waiting: Mutex::default() })
     }
 
-    /// Sends needles, with others if a call is under way. The sending goes on whether the caller waits for it or not: a
-    /// caller that goes away must not leave unsaid that the replica failed.
+    /// Queues needles for sending. Sending continues if the caller cancels, so that a replica failure is
+    /// still recorded.
     pub fn send(
         self: &Arc<Self>,
         replication: &Arc<Replication>,
@@ -81,14 +81,14 @@ impl Lane {
             }
             let mut answers = replication.send_batch(self.volume, self.node, needles).await.into_iter();
             for (count, reply) in callers {
-                // Whoever asked may have gone.
+                // The caller may have cancelled.
                 let _ = reply.send(answers.by_ref().take(count).collect());
             }
         }
     }
 
-    /// Those that may still be acknowledged. A call before them may have stopped the volume: they are answered at once, for
-    /// their writers would wait for another timeout, and give up a server that is well.
+    /// Returns the tickets that can still be acknowledged. If an earlier call stopped the volume, the others
+    /// fail at once. Their writers would otherwise wait for another timeout and blame this healthy server.
     fn still_wanted(&self, replication: &Replication, tickets: Vec<Ticket>) -> Vec<Ticket> {
         let mut wanted = Vec::with_capacity(tickets.len());
         for ticket in tickets {
@@ -96,7 +96,7 @@ impl Lane {
             match ticket.needles.iter().find_map(stopped) {
                 None => wanted.push(ticket),
                 Some(error) => {
-                    // Whoever asked may have gone.
+                    // The caller may have cancelled.
                     let _ = ticket.reply.send(vec![Err(error); ticket.needles.len()]);
                 }
             }
@@ -104,7 +104,8 @@ impl Lane {
         wanted
     }
 
-    /// What waits and fits into one call; none ends the sending.
+    /// Takes as many tickets as fit in one call. Returns `None` and clears `is_sending` if the queue is
+    /// empty.
     fn next(&self) -> Option<Vec<Ticket>> {
         let mut waiting = self.waiting.lock();
         let (mut batch, mut needles, mut bytes) = (Vec::new(), 0, 0);

@@ -1,8 +1,9 @@
-//! One volume on several servers: who has it, who may append, and how an append gets everywhere.
+//! Replication: tracks the members of each volume, decides when appends are allowed, and forwards them.
 //!
-//! The server that takes an append sends it to the other replicas in parallel with its own, and acknowledges when all have
-//! synced it. One that does not answer stops the volume here: nothing is acknowledged any more, the masters hear of it and
-//! seal the volume. A needle that only some replicas hold was never acknowledged, and harms nobody.
+//! The server that receives an append forwards it to the other replicas in parallel with its own write, and
+//! acknowledges it when all have synced. If a replica does not answer, this server stops appends on the
+//! volume and reports the failure, and the masters seal the volume. A needle that reached only some replicas
+//! was never acknowledged and is a harmless orphan.
 
 mod fan_out;
 mod fill;
@@ -35,14 +36,14 @@ use standing::{Part, Standing, is_sole};
 
 pub(crate) use fill::Fill;
 
-/// A server of a volume and where it is.
+/// A server that holds a volume, and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
     pub node: NodeId,
     pub address: String,
 }
 
-/// What a master says of one volume that this server has reported.
+/// The volume map's entry for a volume that this server reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Confirmation {
     pub volume: VolumeId,
@@ -54,13 +55,13 @@ pub(crate) struct Confirmation {
 
 struct Entry {
     standing: Standing,
-    /// Who has it, in which epoch a master has said so. What is durable here tells that of the beginning, or of the last fill, and not who has
-    /// taken another one's place since.
+    /// The members as last confirmed by a master, and the epoch of that confirmation. The state file lists
+    /// only the members at creation or at the last fill, and misses later replacements.
     members: (Epoch, Vec<NodeId>),
     lanes: Vec<Arc<Lane>>,
-    /// How it was filled.
+    /// The outcome of recent fills.
     filled: outcome::Filled,
-    /// Bytes of large appends that may be under way.
+    /// The memory budget for this volume's large appends in flight.
     room: Arc<Semaphore>,
 }
 
@@ -76,20 +77,20 @@ impl Default for Entry {
     }
 }
 
-/// What this server knows of its volumes' replicas.
+/// The replication state of this server's volumes.
 pub(crate) struct Replication {
     node: NodeId,
     store: Arc<Store>,
     peers: Peers,
     clock: SharedClock,
     entries: RwLock<HashMap<VolumeId, Arc<Mutex<Entry>>>>,
-    /// Where servers are, by what masters have said since the start: a server may come back under another address.
+    /// Server addresses learned from the masters since startup. A server may return with another address.
     addresses: RwLock<HashMap<NodeId, String>>,
     /// When a master last answered, on the monotonic clock.
     heard: watch::Receiver<Option<Duration>>,
-    /// The masters don't take this server for the one that it says it is.
+    /// The masters reject this server's identity.
     is_disowned: AtomicBool,
-    /// Something that the masters should hear at once.
+    /// Signals the heartbeat task to send a report at once.
     pub news: Notify,
     fills: Arc<Semaphore>,
 }
@@ -115,7 +116,6 @@ impl Replication {
         })
     }
 
-    /// The volumes of this server.
     pub fn store(&self) -> &Store {
         &self.store
     }
@@ -131,7 +131,7 @@ impl Replication {
         self.entries.write().entry(id).or_default().clone()
     }
 
-    /// Remembers where servers are.
+    /// Records the members' addresses.
     pub fn learn(&self, members: &[Member]) {
         let is_news = |m: &Member| self.addresses.read().get(&m.node) != Some(&m.address);
         for member in members.iter().filter(|m| is_news(m)) {
@@ -139,7 +139,7 @@ impl Replication {
         }
     }
 
-    /// Makes a volume as a master said; from then on it is confirmed. Blocks.
+    /// Creates a volume on a master's command, which also confirms it. Blocks.
     pub fn create(
         &self,
         id: VolumeId,
@@ -157,22 +157,23 @@ impl Replication {
         Ok(())
     }
 
-    /// Takes in what a master says, as far as that needs no disk; whether there is more to do. Until that is done a replica
-    /// that was left behind is confirmed in an epoch that is not its own: it takes nothing, and calls nothing absent.
+    /// Applies the in-memory part of a confirmation, and returns whether disk work remains. Until that work
+    /// is done, a stale replica's epoch differs from the confirmed one, so it accepts no appends and reports
+    /// no needle as absent.
     pub fn hear(&self, confirmation: &Confirmation) -> bool {
         let Confirmation { volume, epoch, state, part, members } = confirmation;
         self.learn(members);
         let is_replica = *state == VolumeState::Sealed && *part == Part::Whole;
         let Some(own) = self.store.state(*volume) else {
-            // One that can't be opened may be being written anew.
+            // A volume that cannot be opened may have a rebuild in progress.
             return is_replica && self.is_fill_given_up(*volume, *epoch);
         };
         {
-            // Also of one that was the only copy: it may have got others.
+            // Track unreplicated volumes too, because they may have gained replicas.
             let entry = self.entry(*volume);
             let mut entry = entry.lock();
             entry.standing.confirm(*epoch, *part);
-            // An earlier word may come late, or twice.
+            // An older confirmation may arrive late or twice.
             if !members.is_empty() && *epoch >= entry.members.0 {
                 entry.members = (*epoch, members.iter().map(|member| member.node).collect());
             }
@@ -185,15 +186,15 @@ impl Replication {
             || *part == Part::Gone && self.store.is_blank(*volume)
     }
 
-    /// Whether a replica, in an epoch that a master has said, is still being filled here: the masters have given that up. One
-    /// that was said before the fill began is of an earlier epoch.
+    /// Whether the masters cancelled a local fill, given that they confirmed this server as a complete
+    /// replica in `epoch`. A confirmation sent before the fill began has an earlier epoch.
     fn is_fill_given_up(&self, id: VolumeId, epoch: Epoch) -> bool {
         self.store.filling_in(id).is_some_and(|begun| begun <= epoch)
     }
 
-    /// Takes in all that a master says. A replica that was away while its volume was sealed takes the epoch and the seal now,
-    /// and one whose fill was given up is what it was before. What is left of a volume that is no more is deleted if it holds
-    /// nothing. Blocks where it does.
+    /// Applies a confirmation fully. A replica that missed a seal persists the epoch and the seal, and one
+    /// whose fill was cancelled returns to its previous state. A dropped volume is deleted if it is empty.
+    /// Blocks if there is disk work.
     pub fn confirm(&self, confirmation: &Confirmation) -> Result<(), StoreError> {
         if !self.hear(confirmation) {
             return Ok(());
@@ -213,8 +214,8 @@ impl Replication {
         }
     }
 
-    /// Deletes what is left of a volume that is no more, if it holds nothing. After its compaction, too: no master says again that it is gone.
-    /// Blocks.
+    /// Deletes a volume that the masters dropped, if it is empty. Also called after a compaction, because the
+    /// masters do not repeat the confirmation. Blocks.
     pub fn remove_gone(&self, id: VolumeId) -> Result<(), StoreError> {
         let is_gone = self.known(id).is_some_and(|entry| entry.lock().standing.is_gone());
         if is_gone && self.store.remove_blank(id)? {
@@ -224,28 +225,25 @@ impl Replication {
         Ok(())
     }
 
-    /// The masters refuse this server: another process speaks as it, or it is another cluster's. What the map says of its
-    /// volumes is said of the other one, so nothing is acknowledged here any more, not even where it was the only replica.
-    /// What was confirmed before has to be confirmed anew.
+    /// Called when the masters reject this server for a duplicate id or the wrong cluster. The volume map
+    /// then describes another server, so this one accepts no appends, even on unreplicated volumes. All
+    /// volumes need a new confirmation.
     pub fn disown(&self) {
         self.is_disowned.store(true, Ordering::Release);
         self.entries.read().values().for_each(|entry| entry.lock().standing.unconfirm());
     }
 
-    /// A master has taken this server's report.
+    /// Called when a master accepts this server's report.
     pub fn own_again(&self) {
         self.is_disowned.store(false, Ordering::Release);
     }
 
-    /// Whether an append may be stored on a volume that no other server has.
+    /// Checks that an append is allowed on an unreplicated volume.
     fn may_alone(&self, id: VolumeId) -> Result<(), AppendError> {
         if self.is_disowned.load(Ordering::Acquire) { Err(AppendError::Unconfirmed(id)) } else { Ok(()) }
     }
 
-    /// Whether a writer's append may be stored here and everywhere.
-    ///
-    /// # Errors
-    /// Why not.
+    /// Checks that this server may accept a writer's append and forward it.
     pub fn may_lead(&self, id: VolumeId, state: &State) -> Result<(), AppendError> {
         if is_sole(state) {
             return self.may_alone(id);
@@ -257,21 +255,18 @@ impl Replication {
         }
     }
 
-    /// Room for a large append of so many bytes, to be held until all replicas have answered; `None` where no other server has
-    /// the volume. Waits while a replica is behind with as much as may be under way.
+    /// Reserves budget for a large append, to be held until all replicas have answered. Returns `None` for an
+    /// unreplicated volume. Waits while a slow replica has the volume's whole budget in flight.
     pub async fn room(&self, id: VolumeId, state: &State, bytes: u32) -> Option<OwnedSemaphorePermit> {
         if is_sole(state) {
             return None;
         }
         let room = self.entry(id).lock().room.clone();
-        // It is never closed.
+        // The semaphore is never closed.
         room.acquire_many_owned(bytes).await.ok()
     }
 
-    /// Whether an append of `from` may be stored here.
-    ///
-    /// # Errors
-    /// Why not.
+    /// Checks that this server may store an append forwarded by `from`.
     pub fn may_follow(&self, id: VolumeId, from: NodeId) -> Result<(), AppendError> {
         let state = self.store.state(id).ok_or(AppendError::NoVolume(id))?;
         if !state.members.contains(&from) {
@@ -288,7 +283,7 @@ impl Replication {
         self.heard.borrow().map(|at| self.clock.monotonic().saturating_sub(at))
     }
 
-    /// Whether a needle that is not held here is nowhere.
+    /// Whether this replica may report a needle that it does not hold as absent.
     pub fn may_say_absent(&self, id: VolumeId) -> bool {
         let Some(state) = self.store.state(id) else { return false };
         if is_sole(&state) {
@@ -298,7 +293,7 @@ impl Replication {
         self.known(id).is_some_and(|entry| entry.lock().standing.may_say_absent(&state, heard))
     }
 
-    /// Whether it says anything of a needle that it can't be read here.
+    /// Whether this replica may report an unreadable needle as corrupt.
     pub fn may_say_damaged(&self, id: VolumeId) -> bool {
         let Some(state) = self.store.state(id) else { return false };
         if is_sole(&state) {
@@ -308,7 +303,7 @@ impl Replication {
         self.known(id).is_some_and(|entry| entry.lock().standing.may_say_damaged(&state, heard))
     }
 
-    /// Whether other servers may copy what is held here.
+    /// Whether this replica may act as a repair source.
     pub fn may_list(&self, id: VolumeId) -> bool {
         let Some(state) = self.store.state(id) else { return false };
         let heard = self.heard_ago();
@@ -318,7 +313,7 @@ impl Replication {
         }
     }
 
-    /// Why nothing is acknowledged on a volume in `epoch`, because a replica has failed.
+    /// Returns the error for appends in `epoch`, if a replica failure has stopped the volume.
     fn stopped(&self, id: VolumeId, epoch: Epoch) -> Option<AppendError> {
         let now = self.clock.monotonic();
         let entry = self.known(id)?;
@@ -327,7 +322,7 @@ impl Replication {
         Some(AppendError::ReplicaFailed { volume: id, reason })
     }
 
-    /// Another replica did not take an append.
+    /// Stops appends on the volume because replica `node` failed one.
     fn stop(&self, id: VolumeId, epoch: Epoch, node: NodeId, reason: &str) {
         let now = self.clock.monotonic();
         if self.entry(id).lock().standing.stop(epoch, node, reason.to_owned(), now) {
@@ -337,7 +332,7 @@ impl Replication {
         }
     }
 
-    /// The volumes as the masters should hear of them.
+    /// Returns the volumes for a heartbeat report, including replica failures and fill problems.
     pub fn infos(&self) -> Vec<VolumeInfo> {
         let mut infos = self.store.infos();
         let now = self.clock.monotonic();

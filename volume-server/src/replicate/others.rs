@@ -1,4 +1,4 @@
-//! What can't be read here, from the other replicas of its volume.
+//! Fetches locally unreadable needles from the volume's other replicas.
 
 use hay_common::ids::VolumeId;
 use hay_proto::rpc::DynVolume;
@@ -8,7 +8,7 @@ use crate::grpc::copy::{self, Copied, Name};
 use crate::store::NewNeedle;
 
 impl Replication {
-    /// The other servers that have a volume, as far as it is known where they are.
+    /// Returns clients for the other replicas whose addresses are known.
     pub fn others(&self, id: VolumeId) -> Vec<DynVolume> {
         let Some(state) = self.store.state(id) else { return Vec::new() };
         let heard = self.known(id).map(|entry| entry.lock().members.1.clone()).unwrap_or_default();
@@ -17,7 +17,7 @@ impl Replication {
         others.filter_map(|node| self.peer(*node).ok()).collect()
     }
 
-    /// A needle from whichever of them gives it whole.
+    /// Fetches a needle from the first replica that returns it intact.
     pub async fn ask_others(&self, id: VolumeId, name: Name) -> Option<NewNeedle> {
         let epoch = self.store.state(id)?.epoch;
         for server in self.others(id) {

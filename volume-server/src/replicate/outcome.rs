@@ -1,4 +1,4 @@
-//! How fills go: what could not be got, why, and when to try again.
+//! The progress and outcome of fills: missing needles, errors and retry backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::grpc::copy::Name;
 use crate::limits::{FILL_AGAIN_MAX, FILL_UNREAD_MAX};
 use crate::store::{AppendError, StoreError};
 
-/// Needles that are named to people.
+/// The number of missing needles that a status message names.
 const NAMED_MAX: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
@@ -35,13 +35,13 @@ pub(super) enum FillError {
 }
 
 impl FillError {
-    /// Whether another server might do better with the same sources.
+    /// Whether the failure is local, so that another server might succeed with the same sources.
     fn is_own(&self) -> bool {
         !matches!(self, Self::NoSource(_) | Self::Unread(..))
     }
 
-    /// Whether it would have gone on with more room on this server's disk, or in the volume's file. What was written anew is removed then, and the
-    /// next try begins with what this copy has.
+    /// Whether the fill failed because the disk or the volume was full. A partial rebuild is then deleted,
+    /// and the next attempt starts again from the local copy.
     pub fn is_want_of_room(&self) -> bool {
         match self {
             Self::Store(error) => error.is_want_of_room(),
@@ -51,35 +51,37 @@ impl FillError {
     }
 }
 
-/// How the fills of one volume went, in the epoch of the last one.
+/// The outcome of a volume's fills in the epoch of the latest one.
 #[derive(Debug, Default)]
 pub(super) struct Filled {
     epoch: Epoch,
-    /// For people.
+    /// A human-readable description of the last problem.
     pub problem: Option<String>,
-    /// Failures in a row that were this server's.
+    /// Consecutive failures caused by this server.
     pub own_failures: u32,
     failures: u32,
-    /// How often needles could not be read, though their sources answered.
+    /// Attempts that failed on unreadable needles although the sources answered.
     pub unread: u32,
-    /// Not begun again before, on the monotonic clock.
+    /// The end of the retry backoff, on the monotonic clock.
     again_from: Duration,
 }
 
 impl Filled {
-    /// Of the epoch of a fill that begins: what went before in another one says nothing of it.
+    /// Called when a fill starts. Discards the history of another epoch.
     pub fn begin(&mut self, epoch: Epoch) {
         if self.epoch != epoch {
             *self = Self { epoch, ..Self::default() };
         }
     }
 
-    /// Whether a fill of that epoch should be begun now: it may have failed a moment ago, and masters ask again and again.
+    /// Whether a fill in `epoch` may start now. Masters repeat the command, so a failed fill needs its own
+    /// backoff.
     pub fn is_due(&self, epoch: Epoch, now: Duration) -> bool {
         self.epoch != epoch || self.again_from <= now
     }
 
-    /// Takes in how the one of `epoch` ended: with what could not be got, or not at all.
+    /// Records the result of the fill in `epoch`. `Ok(Some(_))` describes the needles that a finished fill
+    /// could not get.
     pub fn ended(&mut self, epoch: Epoch, ended: Result<Option<String>, FillError>, now: Duration) {
         if self.epoch != epoch {
             return;
@@ -88,7 +90,7 @@ impl Filled {
             Ok(problem) => {
                 *self = Self { epoch: self.epoch, problem, ..Self::default() };
             }
-            // What kept it from its end is of no interest any more; what one that has ended could not get is.
+            // Cancelling discards earlier errors, but keeps the missing needles reported by a finished fill.
             Err(FillError::GivenUp) if self.failures == 0 => {}
             Err(FillError::GivenUp) => *self = Self::default(),
             Err(error) => {
@@ -103,18 +105,18 @@ impl Filled {
     }
 }
 
-/// What is under way.
+/// The state of a running fill.
 pub(super) struct Work {
     pub volume: VolumeId,
     pub epoch: Epoch,
     pub copied: u64,
-    /// Needles that a source could not give, and why where that may pass.
+    /// Needles that a source could not supply, with the error message if the failure may be transient.
     pub unread: BTreeMap<Name, Option<String>>,
-    /// There were more of them than are remembered.
+    /// More needles failed than `unread` can hold.
     pub and_more: bool,
-    /// What comes now is of two volumes that become one here …
+    /// The needles being copied belong to a mixed volume: two volumes with the same id that are being merged.
     pub is_mixed: bool,
-    /// … that has no room for the rest, however much the disk has.
+    /// The merged volume has reached its maximum size, regardless of free disk space.
     pub is_full: bool,
 }
 
@@ -131,7 +133,7 @@ impl Work {
         }
     }
 
-    /// As if nothing had been asked for yet.
+    /// Clears the failed needles before another pass.
     pub fn forget_unread(&mut self) {
         self.unread.clear();
         self.and_more = false;
@@ -152,7 +154,7 @@ impl Work {
         }
     }
 
-    /// In words, what nobody could give.
+    /// Describes the needles that are still missing.
     pub fn lacking(&self) -> String {
         if self.is_full {
             return "two volumes had this number, and together they are larger than one can be: each copy keeps what it has".to_owned();
@@ -218,7 +220,7 @@ mod tests {
         let known = |filled: &Filled| (filled.problem.clone(), filled.own_failures);
         let lacks = || Ok(Some("2 needles".to_owned()));
         let mut filled = after(&[own]);
-        // One that was ordered before, and ended late.
+        // A fill from an earlier epoch that ended late.
         filled.ended(Epoch(4), lacks(), NOW);
         assert_eq!(filled.own_failures, 1);
         filled.ended(FILL, Err(FillError::GivenUp), NOW);

@@ -1,8 +1,8 @@
-//! What a replica may do, as a decision: by what is durable here, what a master has confirmed since this server started,
-//! and whether another replica has failed.
+//! Decides, without I/O, what a replica may do. The inputs are its durable state, what a master has confirmed
+//! since startup, and whether another replica has failed.
 //!
-//! Why a replica needs no confirmation to serve a needle that it holds: names are of content, so it can't be wrong data. What
-//! it may not do unconfirmed is take appends, or say that something is *not* there: it may have been left behind.
+//! An unconfirmed replica may serve the needles that it holds, because needles are immutable. It may not
+//! accept appends or report a needle as *absent*, because it may be stale.
 
 use std::time::Duration;
 
@@ -12,45 +12,45 @@ use hay_needle::State;
 
 use crate::store::AppendError;
 
-/// What a master says of this server's copy of a volume.
+/// This server's role in a volume, according to a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// One of its replicas.
+    /// A full member.
     Whole,
-    /// To be filled.
+    /// The target of a fill.
     Filling,
-    /// No member.
+    /// Not a member.
     Stranger,
-    /// No member either: there is no such volume any more, and nothing was ever acknowledged in it.
+    /// Not a member: the masters have dropped the volume, which was empty.
     Gone,
 }
 
-/// Why nothing is acknowledged any more.
+/// A replica failure that has stopped appends on the volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stopped {
     pub epoch: Epoch,
     /// The replica that failed.
     pub node: NodeId,
     pub reason: String,
-    /// Tried again from then on: masters that can't be reached seal nothing.
+    /// Appends resume at this time, because unreachable masters cannot seal the volume.
     until: Duration,
 }
 
-/// What is known of one volume beside its files. Gone with the process.
+/// The in-memory replication status of one volume. It does not survive a restart.
 #[derive(Debug, Default)]
 pub(crate) struct Standing {
     confirmed: Option<(Epoch, Part)>,
     stopped: Option<Stopped>,
 }
 
-/// Whether no other server has the volume.
+/// Whether this is the volume's only replica.
 pub(crate) fn is_sole(state: &State) -> bool {
     state.members.len() <= 1 && !state.filling
 }
 
 impl Standing {
-    /// A master has said so. What was said before of a later epoch stands: a command may be late, or come twice. But that it
-    /// is no member is taken from whoever says it.
+    /// Records a master's confirmation. One from an older epoch is ignored, because commands may be late or
+    /// repeated. A confirmation that this server is not a member is accepted in any epoch.
     pub fn confirm(&mut self, epoch: Epoch, part: Part) {
         let is_old = self.confirmed.is_some_and(|(known, _)| epoch < known);
         if !is_old || matches!(part, Part::Stranger | Part::Gone) {
@@ -58,22 +58,23 @@ impl Standing {
         }
     }
 
-    /// What a master has said counts no more, until one says it again.
+    /// Discards the confirmation until a master sends a new one.
     pub fn unconfirm(&mut self) {
         self.confirmed = None;
     }
 
-    /// Whether a master has said that there is no such volume any more.
+    /// Whether a master has reported the volume as dropped.
     pub fn is_gone(&self) -> bool {
         self.confirmed_as(Part::Gone).is_some()
     }
 
-    /// Whether the masters have ended a fill of `epoch`: they say in it, or later, that this server is something else.
+    /// Whether the masters have ended the fill of `epoch`, by confirming this server in another role in that
+    /// epoch or a later one.
     pub fn has_no_fill(&self, epoch: Epoch) -> bool {
         self.confirmed.is_some_and(|(known, part)| known >= epoch && part != Part::Filling)
     }
 
-    /// A replica has failed. The first failure stands.
+    /// Records a replica failure. Returns false if appends are already stopped, and keeps the first failure.
     pub fn stop(&mut self, epoch: Epoch, node: NodeId, reason: String, now: Duration) -> bool {
         if self.stopped(epoch, now).is_some() {
             return false;
@@ -82,7 +83,7 @@ impl Standing {
         true
     }
 
-    /// Why nothing is acknowledged in `epoch`.
+    /// Returns the failure that currently stops appends in `epoch`.
     pub fn stopped(&self, epoch: Epoch, now: Duration) -> Option<&Stopped> {
         self.stopped.as_ref().filter(|stopped| stopped.epoch >= epoch && now < stopped.until)
     }
@@ -91,7 +92,7 @@ impl Standing {
         self.confirmed.filter(|(_, as_part)| *as_part == part).map(|(epoch, _)| epoch)
     }
 
-    /// Whether appends from another replica may be stored.
+    /// Checks that appends forwarded by another replica may be stored.
     pub fn may_follow(&self, id: VolumeId, state: &State) -> Result<(), AppendError> {
         if state.filling {
             return Err(AppendError::Filling(id));
@@ -102,7 +103,7 @@ impl Standing {
         }
     }
 
-    /// Whether appends from a writer may be stored here and everywhere.
+    /// Checks that a writer's appends may be accepted and forwarded.
     pub fn may_lead(&self, id: VolumeId, state: &State, now: Duration) -> Result<(), AppendError> {
         self.may_follow(id, state)?;
         match self.stopped(state.epoch, now) {
@@ -111,23 +112,24 @@ impl Standing {
         }
     }
 
-    /// Whether its names may be copied from here: a replica that takes nothing any more, and was not left behind. One that
-    /// can't be written to need not have persisted the epoch and the seal for that.
+    /// Whether this replica may act as a repair source: it must be closed to appends and not stale. A
+    /// read-only replica qualifies even if it could not persist the epoch and the seal.
     pub fn may_list(&self, state: &State, heard: Option<Duration>) -> bool {
         let is_closed = state.sealed.is_some() || state.read_only.is_some();
         let is_replica = state.read_only.is_some() && self.may_say_damaged(state, heard);
         is_closed && !state.filling && (is_replica || self.may_say_absent(state, heard))
     }
 
-    /// Whether it says anything of a needle that it is damaged here, or was lost: this is one of the copies that there are. Of
-    /// one that was left behind, or is being filled, it says nothing.
+    /// Whether this replica may report a needle as corrupt or lost. It must be a current member: corruption
+    /// in a stale or filling copy means nothing to the reader.
     pub fn may_say_damaged(&self, state: &State, heard: Option<Duration>) -> bool {
         is_sole(state)
             || self.confirmed_as(Part::Whole).is_some() && heard.is_some_and(|ago| ago < HEARTBEAT_TIMEOUT)
     }
 
-    /// Whether what is not held here is nowhere. `heard`: how long ago a master last answered. A server that no master
-    /// has answered for longer than they wait for it may have been left behind meanwhile.
+    /// Whether this replica may report a needle that it does not hold as absent. `heard` is the time since a
+    /// master last answered. After the masters' heartbeat timeout, the replica may have been replaced without
+    /// knowing it.
     pub fn may_say_absent(&self, state: &State, heard: Option<Duration>) -> bool {
         if is_sole(state) {
             return true;
@@ -191,7 +193,7 @@ mod tests {
         assert!(standing.may_say_absent(&state(3, 2), heard));
         assert!(!standing.may_say_absent(&state(3, 2), Some(HEARTBEAT_TIMEOUT)), "left alone");
         assert!(!standing.may_say_absent(&state(3, 2), None));
-        // The map has gone on: this replica was left behind.
+        // The volume map has a newer epoch, so this replica is stale.
         standing.confirm(Epoch(4), Part::Whole);
         refused(&standing, 3);
         assert!(!standing.may_say_absent(&state(3, 2), heard));
@@ -224,7 +226,7 @@ mod tests {
         let refused = standing.may_lead(ID, &state(3, 3), NOW);
         let reason = "replica 1 failed".to_owned();
         assert_eq!(refused, Err(AppendError::ReplicaFailed { volume: ID, reason }));
-        // As a replica of another it goes on: that one asks everybody itself.
+        // It still accepts forwarded appends, because the sender contacts every replica itself.
         assert_eq!(standing.may_follow(ID, &state(3, 3)), Ok(()));
         assert_eq!(standing.may_lead(ID, &state(3, 3), NOW + NODE_SUSPECTED), Ok(()));
     }
@@ -262,7 +264,7 @@ mod tests {
         }
     }
 
-    /// Those that take nothing any more and were not left behind.
+    /// A source must be closed to appends and not stale.
     #[test]
     fn names_are_copied_from_closed_replicas_alone() {
         let open = state(3, 2);
@@ -274,7 +276,7 @@ mod tests {
             ("sealed", &sealed, 3, Part::Whole, true),
             ("sealed, of an earlier epoch", &sealed, 4, Part::Whole, false),
             ("sealed, and no member", &sealed, 3, Part::Stranger, false),
-            // It could not write down what it was told.
+            // It could not persist the new epoch.
             ("not to be written to, of an earlier epoch", &failed, 4, Part::Whole, true),
             ("not to be written to, and no member", &failed, 4, Part::Stranger, false),
             ("being filled", &filling, 3, Part::Whole, false),

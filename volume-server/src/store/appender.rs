@@ -1,4 +1,5 @@
-//! The one thread that writes to a volume: it gathers what waits, writes once, syncs once, enters the index, answers.
+//! The single writer thread of a volume. It performs group commit: collects the queued appends, writes and
+//! syncs once, updates the index and replies.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -42,13 +43,14 @@ pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
     Ok(())
 }
 
-/// In a simulation: a task instead of a thread, so that what it does has its place among everything else. A command is
-/// carried out by whoever gives it ([`Volume::take_turn`]), because that one would wait for it on the same thread.
+/// Runs the appender as a task instead of a thread, so that a simulation can schedule it deterministically.
+/// The sender of a control command executes it itself ([`Volume::take_turn`]), because waiting for it would
+/// block the only thread.
 fn in_turn(appender: Appender) {
     let volume = appender.volume.clone();
     upkeep::zero_ahead_if_due(&volume);
     let appender = Arc::new(Mutex::new(appender));
-    // An opened volume has one appender in its life.
+    // An opened volume only ever has one appender, so this cannot fail.
     let _ = volume.turn.set(Arc::downgrade(&appender));
     volume.queue.bell();
     tokio::spawn(async move {
@@ -70,20 +72,20 @@ fn in_turn(appender: Appender) {
 
 pub(crate) struct Appender {
     volume: Arc<Volume>,
-    /// All below is on disk.
+    /// All bytes below this offset are durable.
     synced: u64,
-    /// In durability async: since when something was not, on the monotonic clock.
+    /// With async durability: when unsynced data was first seen, on the monotonic clock.
     dirty_since: Option<Duration>,
     company: Company,
-    /// How long the sync of the last batch took.
+    /// The duration of the last batch's sync.
     sync_took: Duration,
 }
 
-/// Callers of one batch, each with the answers it gets if the write succeeds.
+/// The callers of one batch, each with the results that it gets if the write succeeds.
 type Callers = Vec<(oneshot::Sender<Answers>, Answers)>;
 
 impl Drop for Appender {
-    /// A fault of this thread must not look like a queue that moves slowly.
+    /// Fails the queued appends, so that a panic in this thread does not look like a slow queue.
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.volume.fail("its appender stopped by a fault in the program");
@@ -92,7 +94,7 @@ impl Drop for Appender {
         loop {
             match self.volume.queue.take(Some(Duration::ZERO), None) {
                 Work::Append(left) => refuse(left, &self.unwritable()),
-                // Dropped: whoever asked sees that the appender is gone.
+                // Dropping the command signals to its sender that the appender is gone.
                 Work::Control(_) => {}
                 Work::Idle | Work::Over => return,
             }
@@ -121,7 +123,7 @@ impl Appender {
         }
     }
 
-    /// Does all that waits, and waits for nothing: in a simulation.
+    /// Processes all queued work without waiting for more. Used in simulations.
     pub(crate) fn turn(&mut self) -> ControlFlow<()> {
         loop {
             match self.volume.queue.take(Some(Duration::ZERO), None) {
@@ -140,10 +142,11 @@ impl Appender {
                 let sealed = self.seal(epoch);
                 let is_over = sealed.is_ok();
                 if is_over {
-                    // Before the answer: whoever asks again next finds no appender, and not one about to end.
+                    // Close the queue before replying, so that the next request finds no appender instead of
+                    // one that is exiting.
                     self.volume.queue.close();
                 }
-                // Whoever asked may have gone.
+                // The caller may have cancelled.
                 let _ = done.send(sealed);
                 if is_over {
                     self.tidy();
@@ -151,7 +154,7 @@ impl Appender {
                 }
             }
             Work::Control(Control::Delete { names, done }) => {
-                // Whoever asked may have gone.
+                // The caller may have cancelled.
                 let _ = done.send(self.delete(&names));
             }
             Work::Control(Control::Close { done }) => {
@@ -165,9 +168,9 @@ impl Appender {
         ControlFlow::Continue(())
     }
 
-    /// In durability async: how long what was written may still wait for its sync, whether appends go on or not.
+    /// With async durability: the time until unsynced data must be synced, whether or not appends continue.
     fn sync_due_in(&mut self) -> Option<Duration> {
-        // A checkpoint vouches for all that it covers.
+        // Everything that a checkpoint covers is durable.
         self.synced = self.synced.max(self.volume.checkpoint_at.load(Ordering::Relaxed));
         if self.synced >= self.volume.content.read().end || self.volume.state.load().read_only.is_some() {
             self.dirty_since = None;
@@ -180,7 +183,7 @@ impl Appender {
 
     fn append(&mut self, submissions: Vec<Submission>) {
         let volume = self.volume.clone();
-        // In durability async there may be none.
+        // With async durability this batch may have no sync.
         self.sync_took = Duration::ZERO;
         if let Err(error) = volume.writable().and_then(|()| self.raise_epoch(&submissions)) {
             return refuse(submissions, &error);
@@ -201,14 +204,15 @@ impl Appender {
             if refused > 0 {
                 meters.appends_refused.increment(refused as u64);
             }
-            // A caller that has gone finds its needle stored: a retry draws another cookie.
+            // If the caller has cancelled, its needle stays stored. A retry uses another cookie.
             let _ = reply.send(answers);
         }
         upkeep::zero_ahead_if_due(&volume);
         upkeep::checkpoint_if_due(&volume);
     }
 
-    /// An append of a higher epoch than any before: persisted first, so that lower ones stay refused after a crash.
+    /// Persists a higher epoch before the append that carries it, so that lower epochs are still rejected
+    /// after a crash.
     fn raise_epoch(&self, submissions: &[Submission]) -> Result<(), AppendError> {
         let highest = submissions.iter().flat_map(|s| &s.needles).map(|n| n.epoch).max().unwrap_or_default();
         if highest <= self.volume.state.load().epoch || is_broken(Rule::EpochPersisted) {
@@ -227,19 +231,19 @@ impl Appender {
         let volume = &self.volume;
         let epoch = volume.state.load().epoch;
         let start = volume.content.read().end;
-        // A volume that grows has no zeros ahead, and its border stays behind.
+        // A volume that is not zero-filled ahead has its `zeroed_to` below the end.
         let zeroed_to = volume.zero.zeroed_to().max(start);
-        // Nearly never read for: the index knows of no such hash.
+        // This duplicate check almost never reads the disk, because the hash is not in the index.
         let has = |key, cookie| {
             volume.places(key, cookie).map(|places| !places.is_empty()).map_err(|error| {
-                // Not where it was the index that could not be read.
+                // If it was the index that could not be read, the volume is already unwritable.
                 if volume.writable().is_ok() {
                     volume.fail(&format!("a record could not be read: {error}"));
                 }
                 self.unwritable()
             })
         };
-        // What lies in space zeroed ahead takes no more of the disk; the reserve holds for it all the same.
+        // Space that is already zero-filled needs no more disk, but the reserve still applies.
         let has_room_for =
             |bytes: u64| volume.shared.space.has_room_for((start + bytes).saturating_sub(zeroed_to));
         let rules = Rules {
@@ -270,7 +274,8 @@ impl Appender {
             upkeep::checkpoint_now(&volume);
         }
         let is_synced = volume.shared.config.durability == Durability::Sync;
-        // Only where no full disk is to be expected: of one call nobody could tell whether its write met it or its sync.
+        // Combine the write and the sync only in preallocated space, where the disk cannot be full. An error
+        // from the combined call does not show whether the write or the sync failed.
         if is_synced && is_there && !is_broken(Rule::SyncBeforeAnswer) {
             return self.write_synced(draft);
         }
@@ -302,7 +307,8 @@ impl Appender {
         self.sync_ended(end, before, synced)
     }
 
-    /// A sync that began at `before` has ended. After an error nobody knows what is on disk: never again on this volume.
+    /// Handles the result of a sync that began at `before`. After an error the disk contents are unknown, so
+    /// the volume becomes read-only and the sync is never retried.
     fn sync_ended(&mut self, end: u64, before: Duration, synced: io::Result<()>) -> Result<(), AppendError> {
         let meters = &self.volume.shared.meters;
         self.sync_took = self.volume.shared.clock.monotonic().saturating_sub(before);
@@ -321,7 +327,8 @@ impl Appender {
         }
     }
 
-    /// A full disk is no fault: what the write left is undone and the volume goes on. Everything else is one.
+    /// A full disk is recoverable: the partial write is undone and the volume stays writable. Any other error
+    /// makes it read-only.
     fn write_failed(&self, error: &io::Error, draft: &Draft) -> AppendError {
         let volume = &self.volume;
         if !is_full(error) {
@@ -364,7 +371,7 @@ impl Appender {
         self.volume.writable().err().unwrap_or(AppendError::Closing)
     }
 
-    /// Only now may anybody read them.
+    /// Adds the batch to the index, which makes its needles readable.
     fn enter(&self, draft: &Draft) {
         let changing = self.volume.changing();
         let mut content = self.volume.content.write();
@@ -383,14 +390,14 @@ impl Appender {
 
     fn sync_if_dirty(&mut self) {
         let end = self.volume.content.read().end;
-        // Not after a failure: a second sync would say that all is well.
+        // Never sync after a failure: a second sync would falsely report success.
         if self.synced < end && self.volume.state.load().read_only.is_none() {
-            // The failure stands in the volume's state.
+            // A failure is recorded in the volume's state.
             let _ = self.sync(end);
         }
     }
 
-    /// Fences, by the persisted state. That is what whoever asked waits for.
+    /// Persists the seal and the epoch, which fences writers. The caller waits only for this step.
     fn seal(&mut self, epoch: Epoch) -> Result<(), StoreError> {
         self.sync_if_dirty();
         let volume = self.volume.clone();
@@ -402,14 +409,16 @@ impl Appender {
             })
             .inspect_err(|error| {
                 if !is_full(error) {
-                    // Seen by the masters: they wait for no seal of a server that can't persist one.
+                    // Report the failure, so that the masters do not wait for a seal that this server cannot
+                    // persist.
                     volume.fail(&format!("its seal could not be persisted: {error}"));
                 }
             })
             .at(&volume.paths.state)
     }
 
-    /// After a seal: makes the file smaller and the next start faster. May take long on a slow disk.
+    /// After a seal, truncates the file, writes a checkpoint and packs the index. May take long on a slow
+    /// disk.
     fn tidy(&self) {
         let volume = &self.volume;
         volume.zero.stop();
@@ -446,7 +455,7 @@ impl Appender {
     }
 }
 
-/// Takes back what a write that met a full disk left behind the last record.
+/// Truncates the partial write that a full disk left after the last record.
 fn undo(volume: &Volume, draft: &Draft) -> io::Result<()> {
     volume.zero.cut_to(draft.start(), || {
         volume.data.set_len(draft.start())?;

@@ -1,4 +1,4 @@
-//! What a store is told.
+//! The configuration of a store.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,51 +11,49 @@ use hay_common::model::Durability;
 
 use crate::limits::{CHECKPOINT_EVERY_BYTES, CHORE_BYTES_PER_S, INDEX_CACHE_BYTES, SCRUB_EVERY};
 
-/// Where a server has its index of needles.
+/// Where a server keeps its needle index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum IndexMode {
-    /// In memory, 7 to 10 bytes a needle.
+    /// In memory, at 7 to 10 bytes per needle.
     #[default]
     Memory,
-    /// On disk, in LevelDB: likewise, and smaller in every respect.
+    /// On disk, in LevelDB. Like `RocksDb`, with a smaller footprint.
     LevelDb,
-    /// On disk, in RocksDB: for servers with little memory. A needle is found by one more read.
+    /// On disk, in RocksDB, for servers with little memory. A lookup costs one more read.
     RocksDb,
 }
 
-/// Where the volumes are and how they are kept.
+/// The location and settings of a store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
-    /// The directory, this server's alone.
+    /// The data directory, used only by this server.
     pub dir: PathBuf,
-    /// Whose volumes these are.
     pub cluster: ClusterId,
-    /// What acknowledged means.
+    /// Whether an append is synced before it is acknowledged.
     pub durability: Durability,
-    /// Bytes zeroed ahead in volumes of small contents.
+    /// How far volumes of small contents are zero-filled ahead of their end.
     pub zero_ahead_bytes: u64,
-    /// Bytes of tail between two checkpoints of a volume.
+    /// Minimum growth of a volume between two checkpoints.
     pub checkpoint_every_bytes: u64,
-    /// No volume grows beyond this.
     pub volume_bytes_max: u64,
-    /// Where the index of needles is. On a simulated disk it is in memory in any case.
+    /// Ignored on a simulated disk, where the index is always in memory.
     pub needle_index: IndexMode,
-    /// Bytes of memory for blocks of one that is on disk.
+    /// The block cache size of an on-disk index.
     pub index_cache_bytes: usize,
-    /// Appends are refused below this much free space.
+    /// Appends are rejected when free space falls below this.
     pub reserve_bytes: u64,
-    /// Called where an index has become smaller, so that the allocator may give back what it keeps for reuse.
+    /// Called after an index shrinks, so that the allocator can return memory to the operating system.
     pub trim: fn(),
-    /// A sealed volume is compacted when so much of its file is garbage, in percent.
+    /// A sealed volume is compacted when this percentage of its file is garbage.
     pub compact_garbage_percent: u64,
-    /// Every byte of a volume is read once in this time, to see whether it is still whole; zero: only when somebody asks.
+    /// The interval between scrubs of a volume. Zero scrubs only on request.
     pub scrub_every: Duration,
-    /// Bytes that background work moves in a second at most; 0: as many as it can beside others.
+    /// The disk rate limit of background jobs. With 0 there is no limit, but jobs still pause between steps.
     pub chore_bytes_per_s: u64,
 }
 
 impl StoreConfig {
-    /// The defaults.
+    /// Creates a configuration with default settings.
     pub fn new(dir: impl Into<PathBuf>, cluster: ClusterId) -> Self {
         Self {
             dir: dir.into(),

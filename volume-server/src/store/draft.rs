@@ -1,4 +1,4 @@
-//! A batch being put together: which needles go in, at which offsets, and the bytes to write.
+//! Builds a batch in memory: admits needles, assigns their offsets and encodes the bytes to write.
 
 use std::io::IoSlice;
 
@@ -13,39 +13,41 @@ use super::error::AppendError;
 use super::queue::NewNeedle;
 use super::rules::{Rule, is_broken};
 
-/// Data up to this length stand among the frames: copying them costs less than a part of the write of their own.
+/// Data up to this length is copied into `frames`, which is cheaper than a separate slice in the vectored
+/// write.
 const COPIED_BYTES_MAX: u32 = 1024;
 
-/// What an append is checked against.
+/// The conditions that an append is checked against.
 pub(crate) struct Rules<'a> {
     pub volume: VolumeId,
     pub epoch: Epoch,
-    /// Whether the volume has a needle of that name.
+    /// Whether the volume already has a needle with this name.
     pub has: &'a dyn Fn(NeedleKey, Cookie) -> Result<bool, AppendError>,
-    /// The file's greatest length.
+    /// The maximum length of the file.
     pub bytes_max: u64,
-    /// Whether the disk has room for so many more bytes.
+    /// Whether the disk has space for this many more bytes.
     pub has_room_for: &'a dyn Fn(u64) -> bool,
 }
 
-/// What the index gets once it is on disk.
+/// An index entry to insert once the batch is written.
 pub(crate) struct Entry {
     pub name: NameHash,
     pub offset: u64,
     pub length: u32,
 }
 
-/// One batch. No I/O.
+/// A batch under construction. Does no I/O.
 pub(crate) struct Draft {
     seeds: Seeds,
     start: u64,
     end: u64,
-    /// Headers, sums, short data and padding, one after the other; the batch marker in front.
+    /// The batch header, followed by record headers, checksums, short data and padding.
     frames: Vec<u8>,
-    /// After so many bytes of `frames` come these longer data.
+    /// The longer data, each with the position in `frames` at which it belongs.
     data: Vec<(usize, Vec<Bytes>)>,
-    /// What was copied. It is given back with the draft, when the callers have their answers: of memory that another thread has
-    /// allocated that takes a fifth of the time that a short needle takes here.
+    /// The buffers that were copied into `frames`. They are freed with the draft, after the callers have
+    /// their replies, because freeing another thread's allocation takes a fifth of the time spent here on a
+    /// short needle.
     copied: Vec<Vec<Bytes>>,
     pub entries: Vec<Entry>,
     names: HashSet<(NeedleKey, Cookie)>,
@@ -54,7 +56,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// That will begin at `start`.
+    /// Creates a batch that will be written at offset `start`.
     pub fn new(seeds: Seeds, start: u64) -> Self {
         Self {
             seeds,
@@ -70,7 +72,7 @@ impl Draft {
         }
     }
 
-    /// Makes room for needles of such lengths.
+    /// Reserves capacity for needles of these lengths.
     pub fn reserve(&mut self, lengths: impl Iterator<Item = usize>) {
         let (needles, bytes) = lengths.fold((0, 0), |(needles, bytes), length| {
             let copied = if length <= COPIED_BYTES_MAX as usize { length } else { 0 };
@@ -82,7 +84,7 @@ impl Draft {
         self.frames.reserve(bytes);
     }
 
-    /// Takes a needle in, or says why not.
+    /// Checks a needle against `rules` and adds it.
     pub fn add(&mut self, needle: NewNeedle, rules: &Rules<'_>) -> Result<(), AppendError> {
         let NewNeedle { epoch, key, cookie, length, .. } = needle;
         if epoch < rules.epoch && !is_broken(Rule::StaleEpochRefused) {
@@ -104,7 +106,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Takes a needle in as it is: one that was taken before, of a volume that is written anew.
+    /// Adds a needle without checks. Used directly when rewriting a volume, whose needles were already
+    /// admitted.
     pub fn put(&mut self, needle: NewNeedle) {
         let NewNeedle { key, cookie, codec, parts, length, sums, .. } = needle;
         let checksum = self.header(&Header::Needle(NeedleHeader { key, cookie, codec, length }));
@@ -122,13 +125,13 @@ impl Draft {
         self.end += record_len(length);
     }
 
-    /// Deletes the needle of that name whose record begins at `offset`.
+    /// Adds a tombstone for the named needle at `offset`.
     pub fn delete(&mut self, key: NeedleKey, cookie: Cookie, offset: u64) {
         self.header(&Header::Tombstone { key, cookie, offset });
         self.end += HEADER_BYTES as u64;
     }
 
-    /// Writes a record's header at the end; gives its checksum.
+    /// Appends a record header and returns its checksum.
     fn header(&mut self, header: &Header) -> u32 {
         let header = header.encode(self.seeds, self.end);
         self.frames.extend_from_slice(&header);
@@ -144,12 +147,13 @@ impl Draft {
         self.start
     }
 
-    /// Where the next batch begins.
+    /// The offset at which the next batch begins.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Puts the marker in front: `synced` bytes of the file are on disk, and it is `time_ms`.
+    /// Fills in the batch header. `synced` is the durable length of the file, and `time_ms` is the batch
+    /// time.
     pub fn close(&mut self, synced: u64, time_ms: u64) {
         let bytes = (self.end - self.start) as u32 - HEADER_BYTES as u32;
         let batch = Batch { synced, records: self.records, bytes, time_ms };
@@ -158,7 +162,7 @@ impl Draft {
         }
     }
 
-    /// The bytes in their order; long data are not copied.
+    /// Returns the slices for a vectored write, without copying long data.
     pub fn slices(&self) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(self.data.len() * 2 + 1);
         let mut done = 0;

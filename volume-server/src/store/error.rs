@@ -1,4 +1,4 @@
-//! What can go wrong in the store, one enum for each operation.
+//! The store's errors, with one enum per operation.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,140 +8,118 @@ use hay_common::ids::{ClusterId, Epoch, VolumeId};
 
 use super::read::Span;
 
-/// Why an append was not stored. Nothing of it is visible.
+/// Why an append failed. The needle is not readable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// No such volume here.
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
     /// The volume has seen a higher epoch.
     #[error("the append carries epoch {given}, volume {volume} is at {current}: get a new write lease")]
     StaleEpoch {
-        /// Which volume.
         volume: VolumeId,
-        /// What the append carries.
+        /// The append's epoch.
         given: Epoch,
-        /// What the volume has seen.
+        /// The highest epoch that the volume has seen.
         current: Epoch,
     },
-    /// The identity is taken.
+    /// A needle with this key and cookie already exists.
     #[error("volume {volume} already holds a needle of that key and cookie: draw another cookie")]
     Exists {
-        /// Which volume.
         volume: VolumeId,
     },
-    /// It takes no more: sealed.
     #[error("volume {0} is sealed")]
     Sealed(VolumeId),
-    /// It takes no more: a fault.
+    /// A fault has made this replica read-only.
     #[error("volume {volume} is read-only on this server: {reason}")]
     ReadOnly {
-        /// Which volume.
         volume: VolumeId,
-        /// What happened.
         reason: String,
     },
-    /// It takes no more: no room up to its greatest size.
+    /// The volume has reached its maximum size.
     #[error("volume {0} is full")]
     Full(VolumeId),
-    /// The needle is larger than any may be.
+    /// The needle exceeds the maximum size.
     #[error("a needle of {bytes} bytes is over the limit of {max}")]
     TooLarge {
-        /// Of the needle.
         bytes: usize,
-        /// The limit.
         max: usize,
     },
-    /// The codec number does not fit into a record.
+    /// The codec number does not fit in a record header.
     #[error("codec {0} is over the limit of 255")]
     Codec(u32),
-    /// The free-space reserve of the disk is reached.
+    /// Free disk space has fallen to the reserve.
     #[error("the disk of this volume server is full up to its reserve")]
     StorageFull,
-    /// Too much waits already.
+    /// The volume's queue is full.
     #[error("too many appends wait for volume {0}")]
     Overloaded(VolumeId),
     /// The server is shutting down.
     #[error("this volume server is shutting down")]
     Closing,
-    /// It is one replica of several, and no master has said since this server started that it still is.
+    /// The volume is replicated, and no master has confirmed this replica since startup.
     #[error("volume {0} is not confirmed by a master yet; another volume takes the append")]
     Unconfirmed(VolumeId),
-    /// It is being copied here.
+    /// The volume is being copied to this server.
     #[error("volume {0} is being filled on this server")]
     Filling(VolumeId),
-    /// Another replica did not take an append, so that none is acknowledged until the masters have sealed the volume.
+    /// Another replica failed an append, so appends are stopped while the masters seal the volume.
     #[error("volume {volume} is read-only: {reason}")]
     ReplicaFailed {
-        /// Which volume.
         volume: VolumeId,
-        /// Which replica, and how.
+        /// Names the replica and its failure.
         reason: String,
     },
-    /// Another replica refused this needle alone.
+    /// Another replica rejected only this needle.
     #[error("a replica of volume {volume} refused the needle: {reason}")]
     ReplicaRefused {
-        /// Which volume.
         volume: VolumeId,
-        /// Why.
         reason: String,
     },
 }
 
-/// Why a needle was not read.
+/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// No such volume here.
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
-    /// The volume holds no such needle.
     #[error("volume {0} holds no such needle")]
     Absent(VolumeId),
-    /// The volume knows of no such needle, and has lost records whose names it can't tell.
+    /// The needle is not in the index, but the volume has lost records with unknown names.
     #[error(
         "volume {0} holds no such needle that can be read; some of its records can't be: it may be one of them"
     )]
     Lost(VolumeId),
-    /// Not held here, or damaged; but this replica may not be whole, or may have been left behind, so that others must be
-    /// asked.
+    /// The needle is missing or corrupt here, but this replica may be incomplete or stale. The caller must
+    /// try another.
     #[error(
         "volume {0} has no such needle here that can be read, and this replica is not confirmed: ask another"
     )]
     Unconfirmed(VolumeId),
-    /// The bytes are not what was written.
+    /// The stored bytes fail verification.
     #[error("the needle at offset {offset} of volume {volume} is damaged: {reason}")]
     Corrupt {
-        /// Which volume.
         volume: VolumeId,
-        /// Where its record begins.
+        /// The offset of the needle's record.
         offset: u64,
-        /// What is wrong.
         reason: String,
     },
-    /// More was asked for than there is.
+    /// The requested range extends beyond the needle.
     #[error("{} in a needle of {length}", span.wanted())]
     OutOfRange {
-        /// What was asked for.
         span: Span,
-        /// Bytes of its data.
+        /// The needle's data length.
         length: u32,
     },
-    /// The whole volume can't be used.
+    /// The volume cannot be opened.
     #[error("volume {volume} can't be opened on this server: {reason}")]
     Broken {
-        /// Which volume.
         volume: VolumeId,
-        /// What is wrong.
         reason: String,
     },
-    /// The disk failed.
     #[error("volume {volume} could not be read at offset {offset}")]
     Io {
-        /// Which volume.
         volume: VolumeId,
-        /// Where.
         offset: u64,
-        /// How.
         #[source]
         source: io::Error,
     },
@@ -150,130 +128,112 @@ pub enum ReadError {
     Closing,
 }
 
-/// Why needles were not deleted.
+/// Why a delete failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DeleteError {
-    /// The volume takes no changes.
+    /// The volume accepts no changes.
     #[error(transparent)]
     Refused(#[from] AppendError),
-    /// The whole volume can't be used.
+    /// The volume cannot be opened.
     #[error("volume {volume} can't be opened on this server: {reason}")]
     Broken {
-        /// Which volume.
         volume: VolumeId,
-        /// What is wrong.
         reason: String,
     },
-    /// The volume does not know all of them, and has lost records whose names it can't tell.
+    /// Some needles were not found, and the volume has lost records with unknown names.
     #[error(
         "{deleted} needles of volume {volume} are deleted, the others were not found; they may be among records that can't be read"
     )]
     Lost {
-        /// Which volume.
         volume: VolumeId,
-        /// How many are deleted.
+        /// The number of needles that were deleted.
         deleted: usize,
     },
-    /// What is there could not be read, or the journal not written.
+    /// Reading the records or writing the journal failed.
     #[error("needles of volume {volume} could not be deleted")]
     Io {
-        /// Which volume.
         volume: VolumeId,
-        /// How.
         #[source]
         source: io::Error,
     },
 }
 
-/// Why a store, or one of its volumes, was not opened, made or sealed.
+/// Why opening a store, or opening, creating or sealing a volume, failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// Another process has the directory.
+    /// Another process holds the directory lock.
     #[error("{0} is in use by another process")]
     InUse(PathBuf),
-    /// The directory is of another cluster.
+    /// The directory belongs to another cluster.
     #[error(
         "{dir} belongs to cluster {found}, this server to {own}: give this server a directory of its own"
     )]
     ForeignCluster {
-        /// Which directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The directory's cluster.
         found: ClusterId,
-        /// Ours.
+        /// This server's cluster.
         own: ClusterId,
     },
-    /// Something that was there is gone.
+    /// A required file is missing.
     #[error("{what} is missing in {dir}: {remedy}")]
     Missing {
-        /// The directory.
         dir: PathBuf,
-        /// The thing.
         what: String,
-        /// The way out.
+        /// What the operator should do.
         remedy: &'static str,
     },
-    /// A file is not what its name says.
+    /// A file is corrupt or is not the expected file.
     #[error("{path}: {reason}")]
     Unusable {
-        /// Which file.
         path: PathBuf,
-        /// What is wrong.
         reason: String,
     },
-    /// The volume is there with another class.
+    /// The volume exists with another size class.
     #[error("volume {0} exists with another size class")]
     ClassDiffers(VolumeId),
-    /// The volume is not there.
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
-    /// The volume can't be filled in its place.
+    /// The local volume cannot be the target of this fill.
     #[error("volume {volume} can't be filled on this server: {reason}")]
     NotFillable {
-        /// Which volume.
         volume: VolumeId,
-        /// Why.
         reason: String,
     },
-    /// The volume can't be opened now, and the next start may find it still being filled.
+    /// A fill cannot be cancelled because the volume cannot be opened. The next startup may find it still
+    /// marked as filling.
     #[error(
         "the fill of volume {volume} can't be given up, for the volume can't be opened on this server: {reason}"
     )]
     NotGivenUp {
-        /// Which volume.
         volume: VolumeId,
-        /// What is wrong.
         reason: String,
     },
-    /// The disk has no room for what the volume lacks here.
+    /// The disk lacks space for the rest of the volume.
     #[error(
         "there is no room for volume {volume}: {lacking} bytes are still to come, and the disk has {spare} above its \
          free-space reserve, some of which are left to writers"
     )]
     NoRoom {
-        /// Which volume.
         volume: VolumeId,
-        /// Bytes that are still to come.
+        /// Bytes still to be written.
         lacking: u64,
-        /// Bytes above the reserve.
+        /// Free bytes above the reserve.
         spare: u64,
     },
-    /// The volume's appender did not answer.
+    /// The volume's appender did not reply.
     #[error("volume {0} is closed")]
     Closed(VolumeId),
-    /// The disk failed.
     #[error("{path}")]
     Io {
-        /// Which file.
         path: PathBuf,
-        /// How.
         #[source]
         source: io::Error,
     },
 }
 
 impl StoreError {
-    /// Whether it would not have come to this on a larger disk.
+    /// Whether the cause is a lack of disk space.
     pub fn is_want_of_room(&self) -> bool {
         match self {
             Self::NoRoom { .. } => true,
@@ -282,61 +242,59 @@ impl StoreError {
         }
     }
 
-    /// With its cause, for people.
+    /// Formats the error with its cause.
     pub fn in_words(&self) -> String {
         let cause = std::error::Error::source(self).map(|cause| format!(": {cause}")).unwrap_or_default();
         format!("{self}{cause}")
     }
 }
 
-/// Why a volume was not compacted.
+/// Why a compaction failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactError {
-    /// It is not there, there is no room for a second file, or the disk failed.
+    /// The volume does not exist, there is no space for a second file, or the disk failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It takes appends, or is being filled.
+    /// The volume is writable or is being filled.
     #[error("volume {0} is not sealed on this server")]
     NotSealed(VolumeId),
-    /// A copy of it is written anew for the masters, or files of one are left that could not be used.
+    /// A rebuild of the volume is running, or an earlier rewrite left files that startup could not resolve.
     #[error("another copy of volume {0} is being written on this server")]
     InTheWay(VolumeId),
-    /// The masters want something else of the volume, or the server stops.
+    /// The compaction was cancelled by a master command or by shutdown.
     #[error("it was given up for what the masters want of the volume")]
     GivenUp,
-    /// More is damaged than is mended in passing.
+    /// The volume has more corruption than a compaction repairs.
     #[error("too much of volume {0} can't be read: repair it")]
     TooMuchDamage(VolumeId),
-    /// There may be needles in the old file that nobody knows of.
+    /// An unreadable range of the old file may hold unknown needles.
     #[error(
         "places of volume {0} can't be read, and it is not known whose needles stood there: repair it; the old file stays for that"
     )]
     Lost(VolumeId),
-    /// The disk, or the memory, is not to be trusted.
+    /// The new file failed verification, so the disk or the memory is faulty.
     #[error("what was written of volume {0} was read back otherwise")]
     ReadBack(VolumeId),
-    /// A needle would be lost, or one come back.
+    /// The new file would lose a live needle or restore a deleted one.
     #[error(
         "the compacted file of volume {0} would not hold the same needles; the next start reads the old one anew"
     )]
     Differs(VolumeId),
-    /// The journal of deletions is damaged, and the index can't stand in for it.
+    /// The deletion journal is corrupt, and the index cannot substitute for it.
     #[error(
         "not all deletions of volume {0} can be read: `hay volume repair` brings a whole copy; the old file stays"
     )]
     Tombstones(VolumeId),
-    /// The disk failed while the files changed places.
+    /// The disk failed during the switch to the new file.
     #[error("volume {volume} is read-only: {reason}")]
     Stranded {
-        /// Which volume.
         volume: VolumeId,
-        /// What happened.
         reason: String,
     },
 }
 
 impl CompactError {
-    /// With its cause, for people.
+    /// Formats the error with its cause.
     pub fn in_words(&self) -> String {
         match self {
             Self::Store(error) => error.in_words(),
@@ -345,7 +303,7 @@ impl CompactError {
     }
 }
 
-/// Names the file of an I/O error.
+/// Attaches a path to an I/O error.
 pub(crate) trait At<T> {
     fn at(self, path: &std::path::Path) -> Result<T, StoreError>;
 }

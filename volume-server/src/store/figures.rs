@@ -1,35 +1,31 @@
-//! What a store holds and what its indexes take, as sums over its volumes.
+//! Statistics about a store's volumes and the memory used by their indexes.
 
 use metrics::gauge;
 
 use super::Store;
 
-/// Sums over volumes of one state.
+/// Totals over the volumes in one state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Held {
-    /// How many volumes.
     pub volumes: u64,
-    /// Their needles.
     pub needles: u64,
     /// Bytes of superblocks and records.
     pub size_bytes: u64,
-    /// Bytes of memory that their indexes take by layout.
+    /// Index memory, excluding allocator overhead.
     pub index_bytes: u64,
 }
 
-/// What a store holds.
+/// The statistics of a store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// In volumes that are not sealed.
     pub writable: Held,
-    /// In the others.
     pub sealed: Held,
-    /// Bytes of memory that indexes on disk take together beside that.
+    /// Additional memory shared by all on-disk indexes.
     pub index_shared_bytes: u64,
 }
 
 impl Store {
-    /// Sums it up. Looks at every list of every index: for now and then.
+    /// Computes the statistics. This visits every list of every index, so call it only occasionally.
     pub fn figures(&self) -> Figures {
         let volumes: Vec<_> = self.volumes.read().values().cloned().collect();
         let index_shared_bytes = self.shared.rows.as_ref().map_or(0, |rows| rows.memory_bytes());
@@ -48,7 +44,7 @@ impl Store {
         figures
     }
 
-    /// Sets the gauges.
+    /// Publishes the statistics as gauges.
     pub(crate) fn tell_figures(&self) {
         let Figures { writable, sealed, index_shared_bytes } = self.figures();
         gauge!("hay_index_shared_bytes").set(index_shared_bytes as f64);

@@ -1,7 +1,7 @@
-//! A volume that is copied to this server, or completed here.
+//! The store's part of a fill, which copies a volume to this server or completes the local replica.
 //!
-//! Order: persist that it is filling (a start in between finds a volume that vouches for nothing), append what is lacking
-//! like any needle, seal, and only then take the mark away. Each step may be repeated.
+//! The order is: persist the *filling* mark, append the missing needles, seal, and only then clear the mark.
+//! A restart in between finds a volume that is not authoritative. Each step is idempotent.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -21,24 +21,24 @@ use super::upkeep;
 use super::{Store, volume::Volume};
 use crate::limits::FILL_ROOM_LEFT_BYTES;
 
-/// What a fill finds.
+/// The result of starting a fill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Begun {
-    /// The volume takes what is lacking.
+    /// The volume accepts the missing needles in place.
     Filling,
-    /// It is written anew: what can be read of the old file is to be copied too.
+    /// The volume is being rebuilt, so the readable needles of the old file must be copied too.
     Anew,
-    /// It has been filled in this epoch.
+    /// The volume was already filled in this epoch.
     Done,
 }
 
 impl Store {
-    /// Makes the volume, or opens a sealed one again, to be filled. One that can't be written to any more, or is damaged, is written
-    /// anew.
-    /// `size_bytes`: how large it will be, as far as that is known. Repeatable. Blocks.
+    /// Creates the volume, or reopens a sealed one, for a fill. An unwritable or corrupt volume is rebuilt
+    /// instead. `size_bytes` is the expected final size, if known. Idempotent. Blocks.
     ///
     /// # Errors
-    /// `ClassDiffers`; `NotFillable` where it has gone on to a later epoch; `NoRoom`; I/O.
+    /// Returns `NotFillable` if the volume has seen a later epoch, and `ClassDiffers`, `NoRoom` or an I/O
+    /// error.
     pub fn begin_fill(
         &self,
         id: VolumeId,
@@ -60,11 +60,12 @@ impl Store {
             return Err(StoreError::ClassDiffers(id));
         }
         let state = volume.state.load_full();
-        // What is damaged there counts as held, and would not be copied. One that was found whole again while it is written anew is copied
-        // on all the same: the new file would take its place without what could not be read before.
+        // In-place filling would skip corrupt needles, because they count as present. A rebuild also
+        // continues if the old file turns out to be intact again, or the new file would replace it without
+        // the needles that were unreadable earlier.
         let is_fit = state.read_only.is_none() && !volume.is_damaged() && self.rebuilt(id).is_none();
         if is_fit && state.sealed.is_some() && !state.filling && state.epoch >= epoch {
-            // Said once more, when the report of its end was under way.
+            // The master repeated the command while the completion report was in flight.
             return Ok(Begun::Done);
         }
         if state.epoch > epoch {
@@ -76,10 +77,10 @@ impl Store {
         }
         self.needs_room(id, size_bytes, volume.content.read().end)?;
         let paths = VolumePaths::new(&self.shared.config.dir, id);
-        // Takes no appends of writers any more, if it still did: those that wait are answered before. In its own epoch:
-        // sealed in that of the fill, and not marked as filling yet, it would look like one that is filled.
+        // Stop appends from writers, after answering the queued ones. Seal in the current epoch: a volume
+        // sealed in the fill's epoch and not yet marked as filling would look finished.
         self.seal(id, state.epoch)?;
-        // The appender that has sealed it may still be about to cut what lies behind its end.
+        // Wait for the appender, which may still be truncating the file after the seal.
         drop(volume.sealing.lock());
         let marked = volume.change_state(|state| {
             state.epoch = state.epoch.max(epoch);
@@ -88,13 +89,13 @@ impl Store {
             state.sealed = None;
         });
         marked.at(&paths.state)?;
-        // A delete that is under way ends before the journal is opened anew; later ones see the mark.
+        // Wait for a running delete before reopening the journal. Later deletes see the mark.
         drop(volume.journal.lock());
         self.open_again(id, &paths).map(|()| Begun::Filling)
     }
 
-    /// Whether there is room for what is still to come of a volume of `size_bytes`. A copy may wait and writers may not, so that
-    /// some room above the reserve is theirs.
+    /// Checks that there is space for the rest of a volume of `size_bytes`. A copy can wait but writers
+    /// cannot, so some space above the reserve is left for them.
     pub(super) fn needs_room(&self, id: VolumeId, size_bytes: u64, held: u64) -> Result<(), StoreError> {
         let (space, lacking) = (&self.shared.space, size_bytes.saturating_sub(held));
         let left = if held == 0 { VOLUME_ROOM_BYTES } else { FILL_ROOM_LEFT_BYTES };
@@ -104,7 +105,8 @@ impl Store {
         }
     }
 
-    /// In place of the object whose appender has ended. Who reads through the old one still may: its file only grows.
+    /// Replaces the volume object whose appender has exited. Reads through the old object stay valid, because
+    /// the file only grows.
     fn open_again(&self, id: VolumeId, paths: &VolumePaths) -> Result<(), StoreError> {
         let _one_at_a_time = self.creation.lock();
         let before = self.volume(id).ok_or(StoreError::NoVolume(id))?;
@@ -112,12 +114,12 @@ impl Store {
             let _no_change_is_under_way = before.state_change.lock();
             before.retired.store(is_retired, Ordering::Release);
         };
-        // From now on the state file is the new object's: what the old one knows of it is soon out of date.
+        // The new object owns the state file from now on, and the old object's view becomes stale.
         retire(true);
         drop(before.checkpointing.lock());
         let opened = recover::open(&self.shared, id).and_then(|opened| match opened {
             Opened::Volume(volume) => {
-                // Counted since the start of the server, whichever object has counted.
+                // The read count runs from server startup, across objects.
                 volume.reads.store(before.reads.load(Ordering::Relaxed), Ordering::Relaxed);
                 appender::start(volume.clone()).at(&paths.data)?;
                 self.volumes.write().insert(id, volume);
@@ -131,18 +133,18 @@ impl Store {
         opened
     }
 
-    /// What a fill appends to.
+    /// The volume that a fill appends to: the rebuild if there is one, otherwise the volume itself.
     pub(super) fn growing(&self, id: VolumeId) -> Option<Arc<Volume>> {
         self.rebuilt(id).or_else(|| self.volume(id))
     }
 
-    /// In which epoch a volume is being filled here.
+    /// Returns the epoch of the volume's fill, if it is being filled.
     pub fn filling_in(&self, id: VolumeId) -> Option<Epoch> {
         let state = self.growing(id)?.state.load_full();
         state.filling.then_some(state.epoch)
     }
 
-    /// Appends needles to a volume that is being filled, as long as that leaves room for writers.
+    /// Appends needles to a volume that is being filled, provided that this leaves space for writers.
     pub async fn fill(&self, id: VolumeId, needles: Vec<NewNeedle>) -> Answers {
         let count = needles.len();
         let bytes: u64 = needles.iter().map(|needle| needle.length() as u64).sum();
@@ -159,18 +161,18 @@ impl Store {
         }
     }
 
-    /// Seals a filled volume; from now on it is a replica like any. `incomplete`: it may lack needles that its sources could
-    /// not give, or have lost. Blocks.
+    /// Seals a filled volume and makes it a normal replica. `incomplete` means that it may lack needles that
+    /// its sources lost or could not supply. Blocks.
     ///
     /// # Errors
-    /// `NoVolume`, `NotFillable` where the fill was given up, I/O: it is still filling then.
+    /// Returns `NotFillable` if the fill was cancelled. After an I/O error the volume is still filling.
     pub fn finish_fill(&self, id: VolumeId, epoch: Epoch, incomplete: bool) -> Result<(), StoreError> {
         if let Some(new) = self.rebuilt(id) {
             return self.finish_rebuild(&new, epoch, incomplete);
         }
         let volume = self.volume(id).ok_or(StoreError::NoVolume(id))?;
         if !volume.state.load().filling {
-            // What is there is an old file, of which nobody has compared what it lacks.
+            // This is the old file, which was never compared with the sources.
             return Err(StoreError::NotFillable {
                 volume: id,
                 reason: "it was given up meanwhile".to_owned(),
@@ -186,10 +188,11 @@ impl Store {
         Ok(())
     }
 
-    /// Gives a fill up: the volume is a replica again, with what it had and what it has got. Repeatable. Blocks.
+    /// Cancels a fill. The volume becomes a replica again, with its old needles and those copied so far.
+    /// Idempotent. Blocks.
     ///
     /// # Errors
-    /// `NotGivenUp`, I/O: it is still filling then.
+    /// After `NotGivenUp` or an I/O error, the volume is still filling.
     pub fn abort_fill(&self, id: VolumeId) -> Result<(), StoreError> {
         self.abort_rebuild(id)?;
         let Some(volume) = self.volume(id) else { return self.has_no_fill_left(id) };
@@ -198,14 +201,15 @@ impl Store {
             return Ok(());
         }
         seal_filled(&volume, state.epoch)?;
-        // Whether it may lack needles it knew before: a copy that is made for a fill says so from the beginning.
+        // `incomplete` is already correct: a volume created for a fill has it set from the start.
         let done = volume.change_state(|state| state.filling = false);
         done.at(&volume.paths.state)?;
         pack_filled(&volume);
         Ok(())
     }
 
-    /// Nothing can be changed about a volume that can't be opened. Its state tells whether the next start would go on with a fill.
+    /// A volume that cannot be opened cannot be changed. Checks in its state file that the next startup would
+    /// not resume a fill.
     fn has_no_fill_left(&self, id: VolumeId) -> Result<(), StoreError> {
         let Some(broken) = self.broken.read().get(&id).cloned() else { return Ok(()) };
         let path = VolumePaths::new(&self.shared.config.dir, id).state;
@@ -217,7 +221,7 @@ impl Store {
     }
 }
 
-/// Once its appender has written the checkpoint.
+/// Packs the index, after waiting for the appender to write the checkpoint.
 fn pack_filled(volume: &Volume) {
     drop(volume.sealing.lock());
     upkeep::pack(volume);

@@ -1,52 +1,54 @@
-//! Whether the next batch shall wait for company, and the appender stay awake for it, as decisions.
+//! Decides, without I/O, whether the appender delays a batch for group commit and whether it polls before
+//! sleeping.
 //!
-//! The callers of a batch that has just been answered are likely to come again at once. A sync begun for the first of
-//! them makes the others wait for the next one: with 16 callers, 10 share a sync instead of 16. So where several were
-//! there, the appender gives them a moment, a fraction of what a sync takes. Where that brings too few (callers with
-//! other work between their appends) it stops trying for a while. A lone caller never waits.
+//! The callers of the previous batch often append again at once. Syncing for the first of them makes the
+//! others wait for the next sync: with 16 callers, only 10 share each sync. After a batch with several
+//! callers, the appender therefore waits for a fraction of the sync time. If that gathers too few, because
+//! callers do other work between appends, it stops waiting for a while. A single caller never waits.
 //!
-//! Waking a thread takes 10 to 50 µs, and a part of them is the caller's. So before it sleeps the appender looks for the next
-//! appends for about as long; where they do not come so soon, it sleeps at once for a while, and each time for longer.
+//! Waking a thread takes 10 to 50 µs, partly at the caller's expense. The appender therefore polls for about
+//! that long before it sleeps, and backs off exponentially if polling finds nothing.
 
 use std::time::Duration;
 
 use super::queue::Gather;
 
-/// No batch waits longer.
+/// The maximum batching delay.
 const PATIENCE_MAX: Duration = Duration::from_micros(250);
-/// A wait that brought fewer than one more for each four is not worth its time …
+/// A delay is worthwhile only if it grows the batch to at least this percentage of its size without the
+/// delay.
 const WORTH_PERCENT: usize = 125;
-/// … and the next one comes after so many batches.
+/// The number of batches without a delay after an unsuccessful one. Also the maximum polling backoff.
 const REST_BATCHES: u32 = 32;
 
-/// Looks at the queue before the appender sleeps; each takes less than a microsecond.
+/// How many times the appender polls the queue before sleeping. Each poll takes less than a microsecond.
 const LOOKS: u32 = 150;
 
-/// What is known of the last batches.
+/// The adaptive state of the group-commit delay and of polling.
 #[derive(Debug, Default)]
 pub(crate) struct Company {
-    /// Needles of callers around when the last batch ended: its own, and those that waited.
+    /// The target batch size: the needles of the last batch plus those queued when it ended.
     around: usize,
-    /// Needles that waited then: what a batch without a wait would have had.
+    /// The needles queued when the last batch ended, which the next batch would have without a delay.
     waited: usize,
     sync: Duration,
     rest: u32,
     tried: bool,
-    /// Batches before which the appender sleeps at once …
+    /// Remaining batches before which the appender sleeps without polling.
     sleeps: u32,
-    /// … of so many after its last look.
+    /// The current polling backoff, in batches.
     vain: u32,
 }
 
 impl Company {
-    /// For the next batch.
+    /// Returns the delay for the next batch, if any.
     pub fn gather(&mut self) -> Option<Gather> {
         self.tried = false;
         if self.rest > 0 {
             self.rest -= 1;
             return None;
         }
-        // Without a sync there is nothing to share.
+        // Without a sync, a larger batch saves nothing.
         if self.around < 2 || self.waited >= self.around || self.sync.is_zero() {
             return None;
         }
@@ -54,21 +56,21 @@ impl Company {
         Some(Gather { needles: self.around, patience: (self.sync / 4).min(PATIENCE_MAX) })
     }
 
-    /// How often the queue is looked at before the appender sleeps.
+    /// Returns how many times to poll the queue before sleeping.
     pub fn looks(&mut self) -> u32 {
         let is_awake = self.sleeps == 0;
         self.sleeps = self.sleeps.saturating_sub(1);
         if is_awake { LOOKS } else { 0 }
     }
 
-    /// Whether something came as long as it was looked for. A caller who is late once is likely to be in time again: only where
-    /// nobody comes, time after time, the looks become few.
+    /// Records whether polling found work. One late caller is likely to be on time again, so only repeated
+    /// misses make polling rare.
     pub fn looked(&mut self, came: bool) {
         self.vain = if came { 0 } else { (2 * self.vain).clamp(1, REST_BATCHES) };
         self.sleeps = self.vain;
     }
 
-    /// A batch of `needles` ended, its sync took `sync`; `waiting` others are there.
+    /// Records a finished batch of `needles` whose sync took `sync`, with `waiting` more needles queued.
     pub fn batch(&mut self, needles: usize, waiting: usize, sync: Duration) {
         if self.tried && needles * 100 < self.waited.max(1) * WORTH_PERCENT {
             self.rest = REST_BATCHES;

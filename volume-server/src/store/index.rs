@@ -1,8 +1,9 @@
-//! Where a volume's needles are: all in memory, or, on servers with little of it, in rows on disk.
+//! A volume's needle index, either in memory or, on servers with little memory, in rows on disk.
 //!
-//! The rows hold the state of one checkpoint. What has changed since stands in memory and is asked first: a checkpoint brings it into
-//! the rows before it leaves the memory, so a needle is always in one of the two. Whoever changes such an index holds up checkpoints,
-//! and waits for one; readers never do. The rows are asked outside of all locks, and never on an async thread.
+//! The rows hold the state of one checkpoint. Later changes are in memory and take precedence. A checkpoint
+//! writes them to the rows before discarding them, so a needle is always in one of the two. Index updates and
+//! checkpoints exclude each other, but readers never wait for a checkpoint. Rows are read outside all locks,
+//! and never on an async thread.
 
 use std::io;
 use std::sync::Arc;
@@ -24,16 +25,16 @@ pub(crate) enum NeedleIndex {
     Rows(RowIndex),
 }
 
-/// One whose needles stand in rows.
+/// An on-disk index with its in-memory changes.
 pub(crate) struct RowIndex {
     rows: Arc<Rows>,
     keys: RowKeys,
     changes: Changes,
-    /// The first row vouches for the others. If there is none, the next start has to make them again.
+    /// Whether the header row exists. Without it, the next startup must rebuild the rows.
     is_vouched_for: bool,
-    /// How often changes went into the rows: who has read in between looks again.
+    /// Counts the writes of changes to the rows. A reader retries if it changes during a lookup.
     written: u64,
-    /// What a replay could not read or write.
+    /// A database error during replay.
     failed: Option<io::Error>,
 }
 
@@ -51,7 +52,7 @@ impl NeedleIndex {
         }
     }
 
-    /// Bytes of memory by layout, without what all volumes share.
+    /// Memory use, excluding allocator overhead and memory shared by all volumes.
     pub fn memory_bytes(&self) -> usize {
         match self {
             Self::Memory(index) => index.memory_bytes(),
@@ -59,7 +60,7 @@ impl NeedleIndex {
         }
     }
 
-    /// Takes in a needle that was just stored.
+    /// Inserts a needle that was just stored.
     pub fn enter(&mut self, name: NameHash, offset: u64, length: u32) {
         match self {
             Self::Memory(index) => index.insert(name, offset, length),
@@ -67,7 +68,7 @@ impl NeedleIndex {
         };
     }
 
-    /// Takes out a needle that was found at `slot`.
+    /// Removes a needle that was found at `slot`.
     pub fn forget(&mut self, name: NameHash, slot: Slot) -> Option<Slot> {
         match self {
             Self::Memory(index) => index.remove(name, slot.offset),
@@ -78,18 +79,18 @@ impl NeedleIndex {
         }
     }
 
-    /// Whether there is something that the next start would have to find out again.
+    /// Whether an on-disk index has unwritten state that the next startup would have to rebuild.
     pub fn is_unwritten(&self) -> bool {
         matches!(self, Self::Rows(index) if index.changes.count() > 0 || !index.is_vouched_for)
     }
 
-    /// Whether so much has changed that it belongs into the rows.
+    /// Whether enough changes have accumulated to write them to the rows.
     pub fn is_long(&self, is_sealed: bool) -> bool {
         let most = if is_sealed { INDEX_CHANGES_SEALED_MAX } else { INDEX_CHANGES_MAX };
         matches!(self, Self::Rows(index) if index.changes.count() >= most)
     }
 
-    /// After a replay: whether all that it needed of the rows could be read and written.
+    /// Returns any database error that occurred during a replay.
     pub fn replayed(&mut self) -> io::Result<()> {
         match self {
             Self::Rows(RowIndex { failed, .. }) => failed.take().map_or(Ok(()), Err),
@@ -97,7 +98,7 @@ impl NeedleIndex {
         }
     }
 
-    /// One that is in memory, as a whole.
+    /// Returns the index if it is in memory.
     pub fn into_memory(self) -> Option<Index> {
         match self {
             Self::Memory(index) => Some(index),
@@ -106,7 +107,7 @@ impl NeedleIndex {
     }
 }
 
-/// For replays, while nobody else has the index: these block.
+/// For replay, with exclusive access to the index. These methods block.
 impl Entries for NeedleIndex {
     fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
         match self {
@@ -143,13 +144,13 @@ impl Entries for NeedleIndex {
 }
 
 impl RowIndex {
-    /// The index of a volume as its last checkpoint left it in the rows; `None` where there is none that can be used.
+    /// Opens the index as of the volume's last checkpoint. Returns `None` if there is no usable one.
     pub fn open(rows: &Arc<Rows>, block: &Superblock) -> io::Result<Option<(Checkpoint, Self)>> {
         let found = rows.head(block.volume, block.incarnation)?;
         Ok(found.map(|(head, totals)| (head, Self::new(rows, block, totals, true))))
     }
 
-    /// Puts all needles of an index in memory into rows, whatever is there.
+    /// Converts an in-memory index to rows, replacing any existing ones.
     pub fn take_over(rows: &Arc<Rows>, block: &Superblock, index: &Index) -> io::Result<Self> {
         let mut new = Self::new(rows, block, index.totals().clone(), false);
         rows.forget(&new.keys)?;
@@ -172,7 +173,8 @@ impl RowIndex {
         }
     }
 
-    /// Makes room for more of a replay. Until a checkpoint has come to its end nothing vouches for the rows then.
+    /// Writes the changes to the rows during a replay, to bound memory use. The rows then have no header row
+    /// until the next checkpoint completes.
     fn spill_if_long(&mut self) {
         if self.changes.count() < INDEX_CHANGES_MAX || self.failed.is_some() {
             return;
@@ -190,7 +192,7 @@ impl RowIndex {
     }
 }
 
-/// What a checkpoint of rows brings to disk.
+/// The data that a checkpoint of an on-disk index writes.
 struct Unwritten {
     rows: Arc<Rows>,
     keys: RowKeys,
@@ -199,7 +201,7 @@ struct Unwritten {
 }
 
 impl Volume {
-    /// Records that may be the needle's, in the order of the file. Blocks where the index is on disk.
+    /// Returns the records that may be this needle, in file order. Blocks if the index is on disk.
     pub(super) fn slots(&self, key: NeedleKey, cookie: Cookie) -> io::Result<Candidates> {
         let name = self.seeds.name(key, cookie);
         loop {
@@ -212,23 +214,24 @@ impl Volume {
                 NeedleIndex::Rows(index) if index.written == written => {
                     return Ok(index.changes.candidates(name, &row));
                 }
-                // What was a change before may be in the row since.
+                // Changes were written to the rows meanwhile, so `row` may be stale. Retry.
                 _ => {}
             }
         }
     }
 
-    /// Whether the record at `offset`, which is that needle's, counts. Blocks where the index is on disk.
+    /// Whether this needle's record at `offset` is live. Blocks if the index is on disk.
     pub(super) fn holds(&self, key: NeedleKey, cookie: Cookie, offset: u64) -> io::Result<bool> {
         Ok(self.slots(key, cookie)?.any(|slot| slot.offset == offset))
     }
 
-    /// Held by whoever changes an index of rows: a checkpoint must find it as it has left it.
+    /// The lock to hold while changing an on-disk index, which must not change during a checkpoint.
     pub(super) fn changing(&self) -> Option<MutexGuard<'_, ()>> {
         self.shared.rows.is_some().then(|| self.checkpointing.lock())
     }
 
-    /// Tells where the records of all needles begin, in no order. Blocks where the index is on disk.
+    /// Calls `tell` with the offset of every live needle, in no particular order. Blocks if the index is on
+    /// disk.
     pub(super) fn each_place(&self, tell: &mut dyn FnMut(u64)) -> io::Result<()> {
         for shard in 0..Index::SHARDS {
             let _unwritten = self.changing();
@@ -253,7 +256,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Reads what a checkpoint is about to change: appends wait for the checkpoint, and not for this.
+    /// Prefetches the rows that a checkpoint will change. Appends wait for the checkpoint, but not for this.
     pub(super) fn warm_rows(&self) {
         let (rows, keys) = match &self.content.read().index {
             NeedleIndex::Memory(_) => return,
@@ -263,11 +266,12 @@ impl Volume {
                 (index.rows.clone(), keys)
             }
         };
-        // What can't be read the checkpoint meets again.
+        // Ignore errors: the checkpoint will hit them again.
         let _ = keys.iter().try_for_each(|key| rows.get(key).map(drop));
     }
 
-    /// Brings into the rows what has changed since the last checkpoint, all of it or nothing. For whoever holds `checkpointing`.
+    /// Atomically writes the changes since the last checkpoint to the rows. The caller must hold
+    /// `checkpointing`.
     pub(super) fn write_rows(&self, head: &Checkpoint) -> io::Result<()> {
         let unwritten = match &self.content.read().index {
             NeedleIndex::Memory(_) => return Ok(()),
@@ -284,7 +288,7 @@ impl Volume {
         if let NeedleIndex::Rows(index) = &mut self.content.write().index {
             index.has_written(true);
         }
-        // One that was kept in memory before.
+        // Delete the checkpoint file left from an earlier in-memory index.
         let (disk, file) = (self.shared.disk.as_ref(), &self.paths.checkpoint);
         if disk.file_len(file)?.is_some() {
             disk.remove_file(file)?;
@@ -292,7 +296,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Removes its rows: the file that they lead into is gone, or another has taken its place, and nobody reads through this any more.
+    /// Deletes the volume's rows. Call this once its file is deleted or replaced and this object has no more
+    /// readers.
     pub(super) fn forget_rows(&self) {
         let (rows, keys) = match &self.content.read().index {
             NeedleIndex::Memory(_) => return,

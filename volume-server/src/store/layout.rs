@@ -1,17 +1,17 @@
-//! The files of a volume server's directory.
+//! The files in a volume server's directory.
 //!
 //! ```text
-//! DIR/lock                  held while a process has the directory
-//! DIR/node                  the server's id and its cluster
-//! DIR/inventory             the volumes that must be there
+//! DIR/lock                  locked while a process uses the directory
+//! DIR/node                  the server id and cluster id
+//! DIR/inventory             the volumes that must exist
 //! DIR/00000007.vol          the data of volume 7
-//! DIR/00000007.state        its epoch, whether it is sealed or read-only
-//! DIR/00000007.checkpoint   its index, as of some length
-//! DIR/00000007.tombstones   needles that were deleted after it was sealed
-//! DIR/00000007.scrub        how far it was read through, and what of it is damaged
-//! DIR/00000007.torn-5000    what recovery cut off at offset 5000, kept for people
-//! DIR/00000007.anew.*       the same three files of a copy that is written anew beside one that can't be written to
-//! DIR/00000007.replaced-ID  its data before that, where the new one, of that incarnation, may lack needles; for people
+//! DIR/00000007.state        its epoch, and whether it is sealed or read-only
+//! DIR/00000007.checkpoint   its index, up to some file length
+//! DIR/00000007.tombstones   deletions after it was sealed
+//! DIR/00000007.scrub        scrub progress and corrupt needles
+//! DIR/00000007.torn-5000    bytes that recovery truncated at offset 5000, kept for inspection
+//! DIR/00000007.anew.*       the files of a replacement that a rebuild or compaction is writing
+//! DIR/00000007.replaced-ID  the old data, kept if its replacement (incarnation ID) may be missing needles
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,10 +26,10 @@ use super::error::{At, StoreError};
 
 const NODE_HEAD: &str = "haystore volume server 1";
 const INVENTORY_HEAD: &str = "haystore volumes 1";
-/// An inventory is never longer: VOLUMES_MAX lines of at most 11 bytes.
+/// Enough for the largest inventory: `VOLUMES_MAX` lines of at most 11 bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The names of one volume's files.
+/// The paths of one volume's files.
 #[derive(Debug, Clone)]
 pub(crate) struct VolumePaths {
     pub dir: PathBuf,
@@ -46,7 +46,7 @@ impl VolumePaths {
         Self::with_stem(dir, format!("{:08}", volume.0))
     }
 
-    /// Of a copy that is written anew, until it takes its place.
+    /// The paths of a replacement, until it is renamed into place.
     pub fn anew(dir: &Path, volume: VolumeId) -> Self {
         Self::with_stem(dir, format!("{:08}.anew", volume.0))
     }
@@ -63,7 +63,8 @@ impl VolumePaths {
         }
     }
 
-    /// All of them, the state first, each with what a crash may have left of one that was to replace it.
+    /// The state, data, checkpoint and journal files, in that order, each with the `.new` file that a crash
+    /// may have left.
     pub fn all(&self) -> impl Iterator<Item = PathBuf> {
         let both = |path: &PathBuf| [path.clone(), path.with_added_extension("new")];
         [&self.state, &self.data, &self.checkpoint, &self.tombstones].into_iter().flat_map(both)
@@ -74,13 +75,13 @@ impl VolumePaths {
         self.dir.join(format!("{}.torn-{offset}{again}", self.stem))
     }
 
-    /// Of the data that another writing of the volume has replaced.
+    /// The path under which the old data is kept when incarnation `by` replaces it.
     pub fn replaced(&self, by: Incarnation) -> PathBuf {
         self.dir.join(format!("{}.replaced-{by}", self.stem))
     }
 }
 
-/// A whole file; `None` where nothing is, and only then.
+/// Reads a whole file. Returns `None` only if it does not exist.
 pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
     let file = match disk.open(path, OpenMode::Read) {
         Ok(file) => file,
@@ -90,7 +91,7 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Res
     whole_file(file.as_ref(), bytes_max).map(Some)
 }
 
-/// All of an open file.
+/// Reads all of an open file.
 pub(crate) fn whole_file(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<u8>> {
     let len = file.len()?;
     if len > bytes_max {
@@ -106,12 +107,12 @@ pub(crate) fn whole_file(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<
 
 const SUM: &str = "crc32c ";
 
-/// A text whose last line is its checksum, without that line.
+/// Reads a text file, then verifies and strips the checksum in its last line.
 fn text_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError> {
     let Some(bytes) = read_file(disk, path, FILE_BYTES_MAX).at(path)? else { return Ok(None) };
     let body = String::from_utf8(bytes).ok().and_then(|mut text| {
         let (body, _) = text.rsplit_once(SUM)?;
-        // Compared as it is written: no bit may differ, not even between two ways of writing one number.
+        // Compare the text, so that even another spelling of the same number counts as corruption.
         let is_whole = text == summed(body);
         let len = body.len();
         text.truncate(len);
@@ -123,7 +124,7 @@ fn text_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError>
     })
 }
 
-/// With its checksum.
+/// Appends the checksum line.
 fn summed(body: &str) -> String {
     format!("{body}{SUM}{:08x}\n", crc32c::crc32c(body.as_bytes()))
 }
@@ -132,7 +133,7 @@ fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(), StoreErr
     atomic_publish(disk, path, summed(body).as_bytes()).at(path)
 }
 
-/// Whose directory it is; `None` where nothing says so.
+/// Reads the server id and cluster id. Returns `None` if there is no node file.
 pub(crate) fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<(NodeId, ClusterId)>, StoreError> {
     let path = dir.join("node");
     let Some(text) = text_file(disk, &path)? else { return Ok(None) };
@@ -146,8 +147,8 @@ pub(crate) fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<(NodeId, Cl
     node.zip(cluster).map(Some).ok_or_else(|| unusable("it is damaged"))
 }
 
-/// The server's id. Made at the first start, in an empty directory; a directory of another cluster, or one whose node
-/// file is gone while its volumes are not, is refused.
+/// Returns the server's id, creating it at the first startup. Fails if the directory belongs to another
+/// cluster, or has volumes but no node file.
 pub(crate) fn node(
     disk: &dyn Disk,
     dir: &Path,
@@ -169,14 +170,15 @@ fn new_node(disk: &dyn Disk, dir: &Path, own: ClusterId, random: &dyn Random) ->
             remedy: "the volumes there belong to a server whose identity is lost; restore the file `node`",
         });
     }
-    // First the inventory: a node file without one means that it was lost.
+    // Write the inventory first, so that a node file without an inventory always means that the inventory was
+    // lost.
     write_inventory(disk, dir, &BTreeSet::new())?;
     let node = NodeId::from_random(random.u128());
     publish_text(disk, &dir.join("node"), &format!("{NODE_HEAD}\nnode {node}\ncluster {own}\n"))?;
     Ok(node)
 }
 
-/// The volumes whose data files are there.
+/// The volumes whose data files exist.
 pub(crate) fn data_files(
     disk: &dyn Disk,
     dir: &Path,
@@ -188,7 +190,7 @@ pub(crate) fn data_files(
     }))
 }
 
-/// The volumes of which there are files that were written anew.
+/// The volumes that have `.anew` files.
 pub(crate) fn anew(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
     let names = disk.read_dir(dir).at(dir)?;
     let volume = |name: PathBuf| {
@@ -200,7 +202,7 @@ pub(crate) fn anew(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, St
     Ok(names.into_iter().filter_map(volume).collect())
 }
 
-/// Data that copies written anew have replaced and that were kept, the last of each volume.
+/// The `.replaced` files that were kept, with the last one listed for each volume.
 pub(crate) fn replaced(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<VolumeId, PathBuf>, StoreError> {
     let names = disk.read_dir(dir).at(dir)?;
     let kept = names.into_iter().filter_map(|name| {
@@ -210,7 +212,7 @@ pub(crate) fn replaced(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<VolumeId,
     Ok(kept.collect())
 }
 
-/// The volumes that were made here and not removed.
+/// Reads the inventory: the volumes that were created here and not removed.
 pub(crate) fn inventory(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
     let path = dir.join("inventory");
     let missing = || StoreError::Missing {

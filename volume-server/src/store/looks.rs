@@ -1,42 +1,43 @@
-//! Whether a read that is not cached is looked for again before a thread waits for it, as a decision.
+//! Decides, without I/O, whether a read that missed the page cache polls or goes to a blocking thread.
 //!
-//! The look that found nothing in the page cache has made the kernel fetch it (Linux does so from 5.10 on). A fast disk needs
-//! some 50 µs for that, about as long as handing the read to another thread and its bytes back takes. So it is looked for again,
-//! after others have had their turn: that costs less than a microsecond, and where many reads wait, few looks do. Where the disk is
-//! slower, all those looks are in vain: then the next reads go to a thread at once, and only now and then one tries whether
-//! that is still so.
+//! A non-blocking read that misses the cache starts the disk read (since Linux 5.10). A fast disk finishes in
+//! about 50 µs, roughly the cost of a hand-off to another thread and back. The task therefore yields and
+//! polls again. A poll costs less than a microsecond, and with many concurrent reads few polls are needed. On
+//! a slower disk polling is wasted, so later reads go directly to a thread and only an occasional one polls
+//! to test the disk.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// A lone read is looked for as long as this, and so are two. Of many at once each waits for the others, and is looked for longer: the
-/// thread that looks has their turns in between, so that it spends no more on each.
+/// How long a read polls if at most two are waiting. With more concurrent reads, each queues behind the
+/// others and polls for longer. The thread alternates between them, so the cost per read stays the same.
 const PATIENCE: Duration = Duration::from_micros(200);
-/// … but no longer than so many times that: where thousands wait for a slow disk, threads would do nothing else for seconds.
+/// The maximum multiple of `PATIENCE`. Without it, thousands of reads on a slow disk would keep threads
+/// polling for seconds.
 const PATIENCE_TIMES_MAX: u32 = 64;
-/// After so many that were looked for in vain, one after the other, as many as this are not.
+/// The maximum number of reads that skip polling after repeated failures.
 const REST_MAX: u32 = 256;
 
-/// What is known of the disk.
+/// The adaptive polling state for one disk.
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
-    /// Reads that wait for the disk now, looked for or by a thread.
+    /// Reads now waiting for the disk, whether polling or on a thread.
     waiting: AtomicU32,
-    /// Reads until the next is looked for …
+    /// Remaining reads that skip polling.
     rest: AtomicU32,
-    /// … of so many after the last that was in vain.
+    /// The current backoff, in reads.
     vain: AtomicU32,
 }
 
 impl Looks {
-    /// One more read waits, until what is given is dropped.
+    /// Counts a waiting read until the returned guard is dropped.
     pub fn wait(&self) -> Wait<'_> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         Wait(self)
     }
 }
 
-/// A read that waits.
+/// A guard for one waiting read.
 pub(crate) struct Wait<'a>(&'a Looks);
 
 impl Drop for Wait<'_> {
@@ -46,30 +47,31 @@ impl Drop for Wait<'_> {
 }
 
 impl Wait<'_> {
-    /// Whether it is looked for at all.
+    /// Whether this read should poll.
     pub fn looks(&self) -> bool {
         let rest = &self.0.rest;
         let left = rest.load(Ordering::Relaxed);
         if left > 0 {
-            // Two at once may count for one: no harm.
+            // Two concurrent decrements may count as one, which is harmless.
             rest.store(left - 1, Ordering::Relaxed);
         }
         left == 0
     }
 
-    /// Whether it was looked for long enough.
+    /// Whether this read has polled for long enough.
     pub fn is_late(&self, waited: Duration) -> bool {
         let times = self.0.waiting.load(Ordering::Relaxed).div_ceil(2);
         waited >= PATIENCE * times.clamp(1, PATIENCE_TIMES_MAX)
     }
 
-    /// It was looked for, and its bytes came in time or did not. One that is late is no slow disk: only where all are, few are looked for.
+    /// Records whether polling succeeded. One late read does not mean a slow disk, so only repeated failures
+    /// make polling rare.
     pub fn looked(&self, came: bool) {
         let Looks { rest, vain, .. } = self.0;
         if came {
             vain.store(0, Ordering::Relaxed);
         } else if rest.load(Ordering::Relaxed) == 0 {
-            // Others that began before that was known say nothing new.
+            // Failures during a backoff are ignored, because those reads began before it.
             let next = (2 * vain.load(Ordering::Relaxed)).clamp(1, REST_MAX);
             vain.store(next, Ordering::Relaxed);
             rest.store(next, Ordering::Relaxed);
@@ -106,7 +108,7 @@ mod tests {
                 wait.looked(false);
             }
         }
-        // The first ones come sooner.
+        // The backoff starts short, so the first polls are closer together.
         assert_eq!(looked, 27);
         while !wait.looks() {}
         wait.looked(true);

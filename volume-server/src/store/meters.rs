@@ -1,8 +1,8 @@
-//! What the store counts.
+//! The store's metrics.
 
 use metrics::{Counter, Histogram, counter, histogram};
 
-/// Handles, looked up once: an append must not search a registry.
+/// Metric handles, looked up once so that an append does not search the registry.
 pub(crate) struct Meters {
     pub appends: Counter,
     pub append_bytes: Counter,
@@ -14,7 +14,7 @@ pub(crate) struct Meters {
     pub reads: Counter,
     pub read_bytes: Counter,
     pub reads_cached: Counter,
-    /// Of those that were not cached: looking at a clock twice takes a tenth of the time of one that was.
+    /// Uncached reads only. Reading the clock twice would add a tenth to the time of a cached read.
     pub read_seconds: Histogram,
     pub corrupt: Counter,
     pub damaged_garbage: Counter,

@@ -1,4 +1,4 @@
-//! The volumes of one server's directory.
+//! The store: all volumes in one server's directory.
 
 mod appender;
 pub mod check;
@@ -66,35 +66,37 @@ use rules::{Rule, is_broken};
 use space::FreeSpace;
 use volume::{Shared, Volume};
 
-/// What people are told of files that were kept for them: nothing else takes up their room for good.
+/// The operator warning about a kept `.replaced` file, whose space is never reclaimed automatically.
 const KEPT: &str = "the file from before it was written anew is kept, since the new one may lack needles; \
                     remove it when none is missed";
 
-/// All volumes of one directory, held against other processes while it is open.
+/// All volumes of one directory, which stays locked against other processes while the store is open.
 pub struct Store {
     node: NodeId,
     shared: Arc<Shared>,
     volumes: RwLock<HashMap<VolumeId, Arc<Volume>>>,
     broken: RwLock<HashMap<VolumeId, BrokenVolume>>,
-    /// Volumes that are written anew beside files that can't be written to.
+    /// Rebuilds in progress: new files that will replace unwritable or corrupt ones.
     rebuilds: RwLock<HashMap<VolumeId, Arc<Volume>>>,
-    /// The one volume that is being compacted. Locked before `creation`.
+    /// The current compaction. Lock this before `creation`.
     compaction: Mutex<Option<Compaction>>,
-    /// Volumes whose files another has taken the place of, for as long as somebody reads them. Closing such a file gives back up to
-    /// 32 GiB, which takes a while: a reader must not have to do it.
+    /// Replaced volumes, kept until their last reader finishes. Closing such a file frees up to 32 GiB, which
+    /// is too slow to do on a read path.
     replaced: Mutex<Vec<Arc<Volume>>>,
-    /// Volumes of which there are files written anew that could not be used, and why. They stay as they are until the next start.
+    /// Volumes with `.anew` files that could not be resolved, and the reason. Those files stay untouched
+    /// until the next startup.
     unsettled: RwLock<BTreeMap<VolumeId, String>>,
-    /// Files that copies written anew have replaced, and that were kept for people, as of the start.
+    /// The `.replaced` files found at startup, which are kept for the operator.
     kept: BTreeMap<VolumeId, PathBuf>,
     random: SharedRandom,
-    /// One creation at a time: each rewrites the inventory.
+    /// Serializes creations, because each rewrites the inventory.
     creation: Mutex<()>,
     _lock: Box<dyn DirLock>,
 }
 
 impl Drop for Store {
-    /// Appenders end with it, also where it was not closed: each would hold its volume, its files and a thread for ever.
+    /// Stops the appenders even if the store was not closed. Each would otherwise leak its volume, files and
+    /// thread.
     fn drop(&mut self) {
         let volumes = self.volumes.get_mut().values().chain(self.rebuilds.get_mut().values());
         volumes.for_each(|volume| volume.queue.close());
@@ -105,10 +107,10 @@ impl Drop for Store {
 }
 
 impl Store {
-    /// Opens a directory and all its volumes; an empty one becomes a new server's. Blocks.
+    /// Opens a directory and all its volumes. An empty directory is initialized for a new server. Blocks.
     ///
     /// # Errors
-    /// A directory in use, of another cluster, or without volumes that it must have; I/O.
+    /// Fails if the directory is in use, belongs to another cluster or lacks a volume in its inventory.
     pub fn open(
         config: StoreConfig,
         disk: SharedDisk,
@@ -121,7 +123,8 @@ impl Store {
             std::io::ErrorKind::WouldBlock => StoreError::InUse(dir.clone()),
             _ => StoreError::Io { path: dir.join("lock"), source },
         })?;
-        // What a killed process renamed is there, and may not be durable yet; from here on it is relied on.
+        // A killed process may have left renames that are visible but not durable. Sync them before relying
+        // on them.
         if !is_broken(Rule::NamesSyncedAtStart) {
             disk.sync_dir(&dir).at(&dir)?;
         }
@@ -136,7 +139,7 @@ impl Store {
         }
         let (volumes, broken) = open_all(&shared, &unsettled)?;
         forget_old_rows(&shared, &volumes, &broken);
-        // Of each sealed volume an index was read that is larger than what is kept of it.
+        // Sealed volumes' indexes were loaded unpacked and then packed, so return the difference.
         (shared.config.trim)();
         Ok(Self {
             node,
@@ -154,7 +157,7 @@ impl Store {
         })
     }
 
-    /// Does work on these volumes where it may block, to its end, whether anybody waits for it or not.
+    /// Runs `work` on a blocking thread. It completes even if the handle is dropped.
     pub(crate) fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -162,25 +165,21 @@ impl Store {
         hay_blocking::blocking(self.shared.disk.as_ref(), work)
     }
 
-    /// This server's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Makes a volume that no other server has. See [`Store::create_replica`].
-    ///
-    /// # Errors
-    /// `ClassDiffers`, I/O.
+    /// Creates an unreplicated volume. See [`Store::create_replica`].
     pub fn create(&self, id: VolumeId, epoch: Epoch, class: SizeClass) -> Result<(), StoreError> {
         self.create_replica(id, epoch, class, &[])
     }
 
-    /// Makes a volume durably; one that is there already with that class is left as it is, its epoch raised. `members`:
-    /// the servers that have it, the primary first; none where it is this one alone. They are durable with it: an append
-    /// may be acknowledged only when all have it. Blocks.
+    /// Creates a volume durably. If it already exists with this class, only its epoch and members are
+    /// updated. Blocks.
     ///
-    /// # Errors
-    /// `ClassDiffers`, I/O.
+    /// `members` lists the servers that hold the volume, primary first, or is empty if there is only this
+    /// one. The list is persisted with the volume, because every member must store an append before it is
+    /// acknowledged.
     pub fn create_replica(
         &self,
         id: VolumeId,
@@ -209,7 +208,7 @@ impl Store {
                 return Err(StoreError::ClassDiffers(id));
             }
             let raised = volume.change_state(|state| {
-                // One that has gone on to another epoch knows its members better.
+                // Keep the members of a later epoch.
                 if state.epoch <= epoch {
                     state.members = members.to_vec();
                 }
@@ -218,10 +217,11 @@ impl Store {
             return raised.at(&paths.state);
         }
         if let Some(reason) = self.unsettled.read().get(&id) {
-            // What stands there may be all that is left of the volume, and a start would take it for a leftover of this one.
+            // Those files may be all that is left of the volume, and a startup would take them for leftovers
+            // of the new one.
             return Err(StoreError::Unusable { path: paths.data, reason: reason.clone() });
         }
-        // What an earlier try left is written over: nothing was ever appended to it, since it was not opened.
+        // Overwrite any files from an earlier attempt. They were never opened, so they hold no needles.
         self.write_first(&paths, id, epoch, class, members, filling)?;
         let disk = self.shared.disk.as_ref();
         let mut inventory = layout::inventory(disk, &self.shared.config.dir)?;
@@ -237,8 +237,8 @@ impl Store {
         }
     }
 
-    /// The first files of a volume, its state before its data: a state alone is no volume yet, but data alone would be a
-    /// replica that knows of no other, and acknowledges what only it has.
+    /// Writes a new volume's state file, then its superblock. A state file alone is harmless. A data file
+    /// alone would be a replica that knows no other members, and would acknowledge unreplicated appends.
     fn write_first(
         &self,
         paths: &VolumePaths,
@@ -252,17 +252,17 @@ impl Store {
         let incarnation = Incarnation::from_random(self.random.u128());
         let (cluster, made_ms) = (self.shared.config.cluster, self.shared.clock.wall_ms());
         let block = Superblock { cluster, volume: id, incarnation, epoch, class, made_ms };
-        // What is to be filled lacks everything until that is done, and may be given up before.
+        // A volume created for a fill starts as incomplete, because the fill may be cancelled.
         let state =
             State { members: members.to_vec(), filling, incomplete: filling, ..recover::first_state(&block) };
         atomic_publish(disk, &paths.state, &state.encode()).at(&paths.state)?;
         atomic_publish(disk, &paths.data, &block.encode()).at(&paths.data)
     }
 
-    /// Persists the higher epoch and takes no more appends of that volume. Repeatable. Blocks.
+    /// Seals a volume and persists the higher of its epoch and `epoch`. Idempotent. Blocks.
     ///
     /// # Errors
-    /// `NoVolume`, I/O: then it is not known to be sealed.
+    /// After an I/O error, it is unknown whether the seal is durable.
     pub fn seal(&self, id: VolumeId, epoch: Epoch) -> Result<(), StoreError> {
         let volume = self.volume(id).ok_or(StoreError::NoVolume(id))?;
         let (done, sealed) = mpsc::sync_channel(1);
@@ -270,26 +270,28 @@ impl Store {
             volume.take_turn();
             return sealed.recv().unwrap_or(Err(StoreError::Closed(id)));
         }
-        // No appender is left: sealed before, or closed.
+        // There is no appender: the volume is already sealed, or closed.
         let end = volume.content.read().end;
         let sealed = volume.change_state(|state| {
             state.epoch = state.epoch.max(epoch);
             state.sealed = state.sealed.or(Some(end));
         });
         match sealed {
-            // Just now: it is the state of the new file that counts.
+            // The file was just replaced, so seal the new one.
             Err(_) if self.is_replaced(&volume) => self.seal(id, epoch),
             sealed => sealed.at(&volume.paths.state),
         }
     }
 
-    /// Whether another file has taken the place of this one, which changes nothing any more. Waits for one that is about to.
+    /// Whether another file has replaced this one, whose state is then frozen. Waits for a switch in
+    /// progress.
     fn is_replaced(&self, volume: &Arc<Volume>) -> bool {
         drop(self.creation.lock());
         self.volume(volume.id).is_some_and(|now| !Arc::ptr_eq(&now, volume))
     }
 
-    /// Appends needles to one volume; the answers are in their order. A needle that succeeded is on disk.
+    /// Appends needles to one volume and returns a result for each, in order. Success means that the needle
+    /// is stored with the configured durability.
     pub async fn append(&self, id: VolumeId, needles: Vec<NewNeedle>) -> Answers {
         let count = needles.len();
         let submitted = match self.volume(id) {
@@ -298,16 +300,13 @@ impl Store {
             None => Err(AppendError::NoVolume(id)),
         };
         match submitted {
-            // The appender answers always; its end without an answer is the end of the process's service.
+            // The appender always replies, unless the server is shutting down.
             Ok(answers) => answers.await.unwrap_or_else(|_| vec![Err(AppendError::Closing); count]),
             Err(error) => vec![Err(error); count],
         }
     }
 
-    /// Whether an append of `epoch` to a volume could succeed now; asked before a long needle is received.
-    ///
-    /// # Errors
-    /// Those of an append.
+    /// Checks whether an append in `epoch` could succeed now. Called before a large needle is received.
     pub fn may_append(&self, id: VolumeId, epoch: Epoch) -> Result<(), AppendError> {
         let volume = self.volume(id).ok_or(AppendError::NoVolume(id))?;
         volume.writable()?;
@@ -321,23 +320,21 @@ impl Store {
         Ok(())
     }
 
-    /// Reads a needle, verified.
-    ///
-    /// # Errors
-    /// Absent, corrupt and failed are told apart.
+    /// Reads and verifies a whole needle.
     pub async fn read(&self, id: VolumeId, key: NeedleKey, cookie: Cookie) -> Result<Needle, ReadError> {
         self.locate(id, key, cookie).await?.read(Span::ALL).await
     }
 
-    /// Looks for a needle in the index: where one may be that is to be read.
+    /// Looks a needle up in the index, without reading it.
     ///
     /// # Errors
-    /// `NoVolume`, `Broken`, `Absent`, `Lost`; I/O where the index is on disk.
+    /// Returns `Absent` or `Lost` if the index has no candidate. An on-disk index can also fail with an I/O
+    /// error.
     pub async fn locate(&self, id: VolumeId, key: NeedleKey, cookie: Cookie) -> Result<Located, ReadError> {
         let volume = self.readable(id)?;
         match volume.known(key, cookie) {
             Some(slots) => Located::new(volume, (key, cookie), slots),
-            // Boxed, as whatever is seldom: a future is moved with all that it may ever hold.
+            // Box the rare path, because a future is as large as its largest state and gets moved.
             None => Box::pin(volume.locate(key, cookie)).await,
         }
     }
@@ -349,19 +346,19 @@ impl Store {
         })
     }
 
-    /// All open volumes, by id.
+    /// Returns all open volumes, sorted by id.
     pub fn infos(&self) -> Vec<VolumeInfo> {
         let unsettled = self.unsettled.read();
         let mut infos: Vec<_> = self.volumes.read().values().map(|volume| volume.info()).collect();
         for info in &mut infos {
             let kept = || self.kept.get(&info.id).map(|file| format!("{KEPT}: {}", file.display()));
-            // It must not stand before what is wrong with the volume.
+            // The note about a kept file must not hide a real problem with the volume.
             let is_well = info.read_only.is_none() && !info.damaged;
             info.fill_problem = unsettled.get(&info.id).cloned().or_else(|| kept().filter(|_| is_well));
         }
         for (id, new) in &*self.rebuilds.read() {
             match infos.iter_mut().find(|info| info.id == *id) {
-                // The old file is what can be read.
+                // Report the old file, which serves the reads.
                 Some(old) => old.filling = true,
                 None => infos.push(new.info()),
             }
@@ -370,31 +367,32 @@ impl Store {
         infos
     }
 
-    /// Volumes that are there and can't be opened.
+    /// Volumes that exist but cannot be opened.
     pub fn broken(&self) -> Vec<BrokenVolume> {
         self.broken.read().values().cloned().collect()
     }
 
-    /// Room on the disk, as of the last look.
+    /// Disk space as of the last refresh.
     pub fn space(&self) -> Space {
         let space = self.shared.space.get();
-        // Where nothing can be written the masters are to put nothing.
+        // After an index database failure nothing can be written, so report no free space to keep new volumes
+        // away.
         let has_failed = self.shared.rows.as_ref().is_some_and(|rows| rows.failure().is_some());
         if has_failed { Space { free: 0, ..space } } else { space }
     }
 
-    /// Whether the free-space reserve is whole.
+    /// Whether free space is at or above the reserve.
     pub fn has_room(&self) -> bool {
         self.shared.space.has_room_for(0)
     }
 
-    /// Closes replaced files that nobody reads any more, and looks at the room on the disk. Blocks.
+    /// Closes replaced files that have no more readers, and refreshes the free space. Blocks.
     pub fn refresh_space(&self) {
         let unread = |volume: &mut Arc<Volume>| Arc::strong_count(volume) == 1;
         let closed: Vec<_> = self.replaced.lock().extract_if(.., unread).collect();
         if !closed.is_empty() {
             closed.into_iter().for_each(|volume| volume.forget_rows());
-            // Their indexes have gone with them.
+            // Their indexes were freed too.
             (self.shared.config.trim)();
         }
         if let Err(error) = self.shared.space.refresh() {
@@ -402,18 +400,17 @@ impl Store {
         }
     }
 
-    /// What acknowledged means here.
     pub fn durability(&self) -> hay_common::model::Durability {
         self.shared.config.durability
     }
 
-    /// Finishes what waits, syncs, writes checkpoints, ends all appenders. Repeatable. Blocks.
+    /// Finishes queued appends, syncs, writes checkpoints and stops all appenders. Idempotent. Blocks.
     pub fn close(&self) {
-        // What there is of it the next start removes.
+        // The next startup deletes its files.
         drop(self.compaction.lock().take());
         let mut volumes: Vec<_> = self.volumes.read().values().cloned().collect();
         volumes.extend(self.rebuilds.read().values().cloned());
-        // In one order each time: a simulation's history must follow from its seed.
+        // Use a fixed order, to keep simulations deterministic.
         volumes.sort_by_key(|volume| volume.id);
         let waits: Vec<_> = volumes
             .iter()
@@ -425,7 +422,7 @@ impl Store {
             })
             .collect();
         for volume in &volumes {
-            // Sealed just now: its file is being cut.
+            // Wait for a volume that was just sealed to finish truncating its file.
             drop(volume.sealing.lock());
         }
         for (id, closed) in waits {
@@ -435,7 +432,7 @@ impl Store {
         }
     }
 
-    /// What is durable of a volume beside its needles: epoch, seal, members.
+    /// Returns the volume's persisted state: epoch, seal and members.
     pub fn state(&self, id: VolumeId) -> Option<Arc<State>> {
         self.volume(id).map(|volume| volume.state.load_full())
     }
@@ -447,7 +444,7 @@ impl Store {
 
 type Volumes = (HashMap<VolumeId, Arc<Volume>>, HashMap<VolumeId, BrokenVolume>);
 
-/// Of an unsettled volume the old file is opened, where that is still in its place.
+/// Opens all volumes. For a volume with unresolved `.anew` files, opens the old file if it is still in place.
 fn open_all(shared: &Arc<Shared>, unsettled: &BTreeMap<VolumeId, String>) -> Result<Volumes, StoreError> {
     let disk = shared.disk.as_ref();
     let dir = &shared.config.dir;
@@ -467,7 +464,7 @@ fn open_all(shared: &Arc<Shared>, unsettled: &BTreeMap<VolumeId, String>) -> Res
         }
     }
     if wanted.len() > known {
-        // Made just before a crash.
+        // These volumes were created just before a crash.
         layout::write_inventory(disk, dir, &wanted)?;
     }
     let (mut volumes, mut broken) = (HashMap::new(), HashMap::new());
@@ -492,7 +489,7 @@ fn open_all(shared: &Arc<Shared>, unsettled: &BTreeMap<VolumeId, String>) -> Res
     Ok((volumes, broken))
 }
 
-/// Indexes on disk of files that are gone, or that others have taken the place of.
+/// Deletes the on-disk index rows of files that were deleted or replaced.
 fn forget_old_rows(
     shared: &Shared,
     volumes: &HashMap<VolumeId, Arc<Volume>>,

@@ -1,4 +1,5 @@
-//! The names of a volume's needles, in pages in the order of the file. The index has no names: they stand in the records.
+//! Lists the names of a volume's needles, in pages and in file order. The index stores no names, so they are
+//! read from the record headers.
 
 use std::io;
 
@@ -11,39 +12,34 @@ use super::error::ReadError;
 use super::volume::Volume;
 use crate::limits::{LIST_PAGE_TIME, LIST_SCAN_BYTES};
 
-/// (key, cookie, bytes of data)
+/// A needle's key, cookie and data length.
 pub type Name = (NeedleKey, Cookie, u32);
 
-/// One page.
+/// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {
-    /// In the order of the file.
+    /// In file order.
     pub names: Vec<Name>,
-    /// For each, at the latest when it was stored, in ms since 1970 by the clock of whoever stored it; 0 where that can't be told.
+    /// For each needle, the latest time at which it can have been stored, in milliseconds since 1970 by the
+    /// writing server's clock. 0 if unknown.
     pub stored_ms: Vec<u64>,
-    /// Where the next page begins; `None` after the last.
+    /// The offset of the next page, or `None` on the last page.
     pub next: Option<u64>,
-    /// When the batch was written in which the next page begins; 0 where that can't be told.
+    /// The time of the batch in which the next page begins, or 0 if unknown.
     pub next_ms: u64,
-    /// Of which file: places in another one say nothing.
+    /// The file that was listed. Its offsets are meaningless in another incarnation.
     pub incarnation: Incarnation,
-    /// Whether needles may be lost whose names nobody knows.
+    /// Whether needles with unknown names may have been lost.
     pub incomplete: bool,
 }
 
 impl Store {
-    /// Names of the needles whose records begin at `from` or later, at most `limit`. Reads their headers. Blocks.
-    ///
-    /// # Errors
-    /// `NoVolume`, `Broken`, I/O.
+    /// Lists at most `limit` live needles at offset `from` or later, by reading their headers. Blocks.
     pub fn names(&self, id: VolumeId, from: u64, limit: usize) -> Result<Names, ReadError> {
         self.names_and_ages(id, (from, 0), limit)
     }
 
-    /// The same; `from` says with the place when its batch was written, as the last page did.
-    ///
-    /// # Errors
-    /// `NoVolume`, `Broken`, I/O.
+    /// Like `names`, but takes the previous page's `next_ms` along with the offset.
     pub fn names_and_ages(
         &self,
         id: VolumeId,
@@ -59,7 +55,7 @@ impl Store {
         let began = clock.monotonic();
         while let Some((offset, header)) = headers.next().map_err(|source| failed(&volume, source))? {
             if std::mem::take(&mut headers.skipped) {
-                // A batch may have begun there.
+                // The skipped range may have held a batch header.
                 (batch_ms, skipped) = (0, true);
             }
             if let Header::Batch(batch) = header {
@@ -70,7 +66,7 @@ impl Store {
                 next = Some(offset);
                 break;
             }
-            // One that is deleted has a record, and no place in the index.
+            // A deleted needle has a record but no index entry.
             if !volume.holds(needle.key, needle.cookie, offset).map_err(|source| failed(&volume, source))? {
                 continue;
             }
@@ -86,8 +82,8 @@ impl Store {
         Ok(Names { names, stored_ms, next, next_ms, incarnation: volume.incarnation, incomplete })
     }
 
-    /// Whether a needle is held here, its data whole or not; of a volume that is written anew, whether the new file has it.
-    /// False where that can't be read. Blocks.
+    /// Whether the needle is stored here, even with corrupt data. During a rebuild, checks the new file.
+    /// Returns false on a read error. Blocks.
     pub fn has(&self, id: VolumeId, key: NeedleKey, cookie: Cookie) -> bool {
         let places = self.growing(id).map(|volume| volume.places(key, cookie));
         places.is_some_and(|places| places.is_ok_and(|places| !places.is_empty()))
@@ -99,7 +95,7 @@ fn failed(volume: &Volume, source: io::Error) -> ReadError {
 }
 
 impl Volume {
-    /// Whose needle's record begins at a slot; `None` where none can be read. Blocks.
+    /// Reads the name of the needle at `slot`. Returns `None` if there is no valid needle header. Blocks.
     pub(super) fn name_at(&self, slot: Slot) -> io::Result<Option<(NeedleKey, Cookie)>> {
         let mut head = [0; HEADER_BYTES];
         match read_exact_at(self.data.as_ref(), &mut head, slot.offset) {
@@ -112,8 +108,8 @@ impl Volume {
         })
     }
 
-    /// Where needles of that name stand: one place, or none; two after some crashes. The index leads to records, and they say
-    /// whose they are. Blocks.
+    /// Returns the slots of the needles with this name, confirmed by reading their headers. There is normally
+    /// at most one, but a crash can leave two. Blocks.
     pub(super) fn places(&self, key: NeedleKey, cookie: Cookie) -> io::Result<Vec<Slot>> {
         let mut places = Vec::new();
         for slot in self.slots(key, cookie)? {
@@ -125,7 +121,7 @@ impl Volume {
     }
 }
 
-/// The headers of a file's records, one after the other. Data are skipped where they are longer than a window.
+/// Iterates over a file's record headers. Data beyond the current window is skipped without being read.
 struct Headers<'a> {
     file: &'a dyn DiskFile,
     seeds: Seeds,
@@ -133,15 +129,15 @@ struct Headers<'a> {
     end: u64,
     window: Vec<u8>,
     window_at: u64,
-    /// Something that is no record was passed over.
+    /// Set when bytes without a valid record were skipped.
     skipped: bool,
-    /// Places that could not be read.
+    /// The number of failed reads.
     unreadable: u32,
 }
 
-/// What a disk loses at once, at least.
+/// The smallest unit that a disk fails to read.
 const SECTOR_BYTES: u64 = 4096;
-/// After so many places that can't be read in one page, the disk is gone.
+/// After more failed reads than this in one page, the disk is considered dead.
 const UNREADABLE_MAX: u32 = 64;
 
 impl<'a> Headers<'a> {
@@ -151,8 +147,8 @@ impl<'a> Headers<'a> {
         Self { file, seeds, at, end, window: Vec::new(), window_at: 0, skipped: false, unreadable: 0 }
     }
 
-    /// Where the next record is looked for, and what stands from there on, at least a header; `None` at the end. What can't be
-    /// read is passed over first.
+    /// Returns the current offset and the buffered bytes from there, at least one header's worth. Skips
+    /// unreadable sectors. Returns `None` at the end.
     fn rest(&mut self) -> io::Result<Option<(u64, &[u8])>> {
         let skip = loop {
             let inside = self.at.checked_sub(self.window_at).map(|skip| skip as usize);
@@ -167,8 +163,8 @@ impl<'a> Headers<'a> {
         Ok(self.window.get(skip..).map(|rest| (self.at, rest)))
     }
 
-    /// The next window, or what of it stands in front of a place that can't be read; such a place is passed over. A file that
-    /// is shorter than it should be ends there.
+    /// Reads the next window, up to the first read error. An unreadable sector at its start is skipped. If
+    /// the file is shorter than expected, the scan ends there.
     fn read_on(&mut self) -> io::Result<()> {
         self.window.resize(LIST_SCAN_BYTES.min((self.end - self.at) as usize), 0);
         self.window_at = self.at;

@@ -1,4 +1,5 @@
-//! A needle that is read in parts, each verified by its own sums: a reader that stalls holds one part, not the needle.
+//! Reads a needle in parts, each verified by its block checksums, so that a stalled reader holds one part
+//! instead of the whole needle.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,25 +13,25 @@ use super::error::ReadError;
 use super::read::{Fill, Found, Located, Span};
 use super::volume::Volume;
 
-/// A needle whose header and sums are known, and whose data are still on disk.
+/// A needle whose header and checksums have been read, and whose data is still on disk.
 pub struct NeedleParts {
     volume: Arc<Volume>,
     slot: Slot,
     name: (NeedleKey, Cookie),
-    /// The record's beginning.
+    /// The record's header and block checksums.
     front: Arc<[u8]>,
     codec: u8,
-    /// Where the volume's records ended when it was found.
+    /// The end of the volume's records at the time of the lookup.
     end: u64,
-    /// What of the data is wanted.
+    /// The requested range of the data.
     range: Range<usize>,
 }
 
 impl Located {
-    /// For reading what is wanted of it in parts.
+    /// Prepares to read `span` in parts.
     ///
     /// # Errors
-    /// As [`Located::read`].
+    /// Same as [`Located::read`].
     pub async fn parts(self, span: Span) -> Result<NeedleParts, ReadError> {
         let name = (self.key, self.cookie);
         let get = move |volume: &Volume, slot, fill: Fill<'_>| {
@@ -52,27 +53,25 @@ impl Located {
 }
 
 impl NeedleParts {
-    /// As it was given at the append.
+    /// The codec given at the append.
     pub fn codec(&self) -> u8 {
         self.codec
     }
 
-    /// Bytes that are wanted.
+    /// The length of the requested range.
     pub fn wanted_bytes(&self) -> usize {
         self.range.len()
     }
 
-    /// Of what is wanted the bytes from `offset` on, to the end of a block: of as many as `most` bytes have, or of one.
-    ///
-    /// # Errors
-    /// `Corrupt`, I/O.
+    /// Reads one part, starting at `offset` within the requested range. It ends at a block boundary or the
+    /// end of the range, and has at most `most` bytes, or one block if that is more.
     pub async fn read(&self, offset: usize, most: usize) -> Result<Bytes, ReadError> {
         let start = self.range.start + offset;
         let end = (start + most.max(BLOCK_BYTES)) / BLOCK_BYTES * BLOCK_BYTES;
         let range = start..end.min(self.range.end);
         let (own, slot, name, front) = (self.volume.clone(), self.slot, self.name, self.front.clone());
         let block = move |fill: Fill<'_>| {
-            // It was read before: what it says does not change.
+            // These bytes were already verified and cannot have changed.
             let front = Front::decode(&front, own.seeds, slot.offset, name.0, name.1)
                 .map_err(|error| own.corrupt(slot, error.to_string()))?;
             own.blocks(slot, &front, range.clone(), fill)

@@ -1,4 +1,4 @@
-//! What waits for a volume's appender. Bounded by number and bytes.
+//! The work queue of a volume's appender, bounded by needle count and bytes.
 
 use std::collections::VecDeque;
 use std::sync::{OnceLock, mpsc};
@@ -27,10 +27,11 @@ pub struct NewNeedle {
 }
 
 impl NewNeedle {
-    /// Of `parts`, one after the other; they are not copied. `sums`: theirs, where they are known already.
+    /// Creates a needle from the concatenation of `parts`, without copying. Pass `sums` if the checksums are
+    /// already known.
     ///
     /// # Errors
-    /// `TooLarge`, `Codec`.
+    /// Returns `TooLarge` or `Codec` if the length or the codec exceeds its limit.
     pub fn new(
         epoch: Epoch,
         key: NeedleKey,
@@ -44,28 +45,27 @@ impl NewNeedle {
             return Err(AppendError::TooLarge { bytes, max: NEEDLE_BYTES_MAX });
         }
         let codec = u8::try_from(codec).map_err(|_| AppendError::Codec(codec))?;
-        // Here, on the thread of whoever brings it: the appender is one for all.
+        // Compute checksums on the caller's thread, because all callers share one appender.
         let sums = sums.unwrap_or_else(|| Sums::of(parts.iter().map(|part| &part[..])));
         Ok(Self { epoch, key, cookie, codec, parts, length: bytes as u32, sums })
     }
 }
 
 impl NewNeedle {
-    /// The epoch that it carries.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Bytes of its data.
+    /// The data length in bytes.
     pub fn length(&self) -> usize {
         self.length as usize
     }
 }
 
-/// One answer for each needle of a submission, in order.
+/// One result for each needle of a submission, in order.
 pub type Answers = Vec<Result<(), AppendError>>;
 
-/// Needles that one caller waits for together.
+/// The needles of one caller, which get a single reply.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub needles: Vec<NewNeedle>,
@@ -78,34 +78,34 @@ impl Submission {
     }
 }
 
-/// What the appender is asked to do beside appending.
+/// A command for the appender other than an append.
 #[derive(Debug)]
 pub(crate) enum Control {
-    /// Persist the epoch, take no further appends.
+    /// Persist the epoch and accept no more appends.
     Seal { epoch: Epoch, done: mpsc::SyncSender<Result<(), StoreError>> },
-    /// Delete needles, durably; tells how many of them were there.
+    /// Delete needles durably, and reply with the number found.
     Delete { names: Vec<(NeedleKey, Cookie)>, done: mpsc::SyncSender<Result<usize, DeleteError>> },
-    /// Finish what waits, sync, write a checkpoint, end.
+    /// Finish the queued appends, sync, write a checkpoint and exit.
     Close { done: mpsc::SyncSender<Result<(), StoreError>> },
 }
 
-/// How long appends wait for others to share their sync.
+/// A group-commit delay: how long appends wait for others to share their sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gather {
-    /// Until so many needles wait …
+    /// The wait ends when this many needles are queued.
     pub needles: usize,
-    /// … or so much time has passed.
+    /// The maximum wait.
     pub patience: Duration,
 }
 
-/// What the appender does next.
+/// The appender's next piece of work.
 #[derive(Debug)]
 pub(crate) enum Work {
     Append(Vec<Submission>),
     Control(Control),
-    /// Nothing came in time.
+    /// The wait timed out.
     Idle,
-    /// Closed, and nothing is left.
+    /// The queue is closed and empty.
     Over,
 }
 
@@ -116,7 +116,7 @@ struct Waiting {
     bytes: usize,
     control: VecDeque<Control>,
     closed: bool,
-    /// The appender sleeps until so many needles wait: it is not woken for each.
+    /// The appender is woken only when this many needles are queued.
     wanted: usize,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Queue {
     volume: VolumeId,
     waiting: Mutex<Waiting>,
     came: Condvar,
-    /// Rung where the appender is no thread but a task: in a simulation.
+    /// Wakes the appender in a simulation, where it is a task instead of a thread.
     bell: OnceLock<Notify>,
 }
 
@@ -135,7 +135,7 @@ impl Queue {
         Self { volume, waiting: Mutex::default(), came: Condvar::new(), bell: OnceLock::new() }
     }
 
-    /// Puts needles into the queue.
+    /// Enqueues needles, unless the queue is full or closed.
     pub fn submit(&self, submission: Submission) -> Result<(), AppendError> {
         let bytes = submission.bytes();
         let mut waiting = self.waiting.lock();
@@ -157,7 +157,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Hands a command over; gives it back when the appender is gone.
+    /// Enqueues a command. Returns it if the queue is closed.
     pub fn control(&self, control: Control) -> Result<(), Control> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
@@ -176,24 +176,24 @@ impl Queue {
         }
     }
 
-    /// For an appender that is a task.
+    /// The notifier for an appender that runs as a task.
     pub fn bell(&self) -> &Notify {
         self.bell.get_or_init(Notify::new)
     }
 
-    /// Needles that wait now.
+    /// The number of queued needles.
     pub fn needles(&self) -> usize {
         self.waiting.lock().needles
     }
 
-    /// Refuses all further submissions.
+    /// Rejects all further submissions.
     pub fn close(&self) {
         self.waiting.lock().closed = true;
         self.wake();
     }
 
-    /// Whether an append or a command waits, or comes while that is looked for so often. How long the first of a batch waits for
-    /// others is bounded by time, in [`Queue::take`].
+    /// Polls up to `looks` times, and returns whether there is work. The group-commit delay is separate and
+    /// bounded by time, in [`Queue::take`].
     pub fn look(&self, looks: u32) -> bool {
         (0..looks).any(|_| {
             let waiting = self.waiting.lock();
@@ -206,12 +206,12 @@ impl Queue {
         })
     }
 
-    /// The next command, or all appends that wait and fit into one batch. Waits for them, at most for `patience`.
+    /// Returns the next command, or as many queued appends as fit in one batch. Waits for at most `patience`.
     ///
-    /// A command goes before the appends that wait: a seal answers them "sealed", and none of them is acknowledged
-    /// yet; a close finishes them itself.
+    /// Commands overtake queued appends. After a seal those appends are rejected, which is safe because none
+    /// is acknowledged yet. A close finishes them itself.
     ///
-    /// With `gather`, appends that wait are let wait for others, until so many needles are there.
+    /// With `gather`, the batch is delayed to let more needles join it.
     pub fn take(&self, patience: Option<Duration>, gather: Option<Gather>) -> Work {
         let mut waiting = self.waiting.lock();
         waiting.wanted = 0;
@@ -234,7 +234,7 @@ impl Queue {
         if let Some(gather) = gather {
             waiting.wanted = gather.needles;
             let is_short = |w: &mut Waiting| w.needles < w.wanted && w.control.is_empty() && !w.closed;
-            // Whether they came or not, what is there goes now.
+            // Proceed with whatever is queued, whether or not the wait timed out.
             let _ = self.came.wait_while_for(&mut waiting, is_short, gather.patience);
             waiting.wanted = 0;
         }

@@ -1,7 +1,7 @@
-//! Reading a needle: one look into the index, one read of the disk, every checksum, key and cookie compared.
+//! The read path: one index lookup, one disk read, and verification of the checksums, key and cookie.
 //!
-//! The index leads to records that may be the one; nearly always there is one, and it is. Of a needle that is longer than a
-//! block only the blocks are read that are wanted, behind their sums.
+//! The index returns candidate records. There is almost always exactly one, and it is the right needle. For a
+//! small range of a large needle, only the block checksums and the requested blocks are read.
 
 use std::cell::RefCell;
 use std::io;
@@ -22,32 +22,32 @@ use super::rules::{Rule, is_broken};
 use super::volume::Volume;
 use crate::limits::READ_PART_BYTES;
 
-/// A needle's data, or a range of them, verified.
+/// A needle's verified data, or a range of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Needle {
-    /// As it was given at the append.
+    /// The codec given at the append.
     pub codec: u8,
-    /// Bytes of all its data.
+    /// The length of the needle's whole data.
     pub length: u32,
-    /// What was asked for.
+    /// The requested range.
     pub data: Bytes,
 }
 
-/// What is wanted of a needle's data.
+/// A range of a needle's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Span {
-    /// From there to the end.
+    /// From this offset to the end.
     From(u32),
-    /// From there so many bytes, all of which must be there.
+    /// An offset and a length. The whole range must exist.
     Exact(u32, u32),
 }
 
 impl Span {
-    /// All of it.
+    /// The needle's whole data.
     pub const ALL: Self = Self::From(0);
 
-    /// The range in a needle of `length` bytes. Whoever reads knows how long the needle is: a range beyond it is an error,
-    /// and never a shorter answer.
+    /// Resolves the span for a needle of `length` bytes. Callers know the needle's length, so a range beyond
+    /// it is an error instead of a short read.
     pub(super) fn within(self, length: u32) -> Result<Range<usize>, ReadError> {
         let (start, end) = match self {
             Self::From(start) => (start, Some(length)),
@@ -59,7 +59,7 @@ impl Span {
         }
     }
 
-    /// In words.
+    /// The start of the out-of-range error message.
     pub(super) fn wanted(self) -> String {
         match self {
             Self::From(start) => format!("there is no byte {start}"),
@@ -67,7 +67,7 @@ impl Span {
         }
     }
 
-    /// Bytes at most, of a needle of at most `length_max`.
+    /// Upper bound on the span's length in a needle of at most `length_max` bytes.
     pub fn bytes_max(self, length_max: u32) -> usize {
         match self {
             Self::From(start) => length_max.saturating_sub(start) as usize,
@@ -75,7 +75,7 @@ impl Span {
         }
     }
 
-    /// Bytes of the blocks that hold it, of a needle of at most `length_max`.
+    /// The size of the blocks that contain the span, in a needle of at most `length_max` bytes.
     fn blocks_bytes(self, length_max: u32) -> usize {
         let (start, end) = match self {
             Self::From(start) => (start, length_max),
@@ -85,47 +85,51 @@ impl Span {
         (end as usize).next_multiple_of(BLOCK_BYTES).saturating_sub(start)
     }
 
-    /// Whether all of the record is read for it: then one read does.
+    /// Whether to fetch the whole record, which takes a single read.
     fn takes_all(self, length_max: u32) -> bool {
         length_max as usize <= BLOCK_BYTES || self.bytes_max(length_max) >= length_max as usize / 2
     }
 }
 
-/// Records above this are read on a thread that may block even if they are cached: copying and summing them would hold
-/// up an async thread for longer than the hop costs.
+/// Larger records are read on a blocking thread even if cached. Copying and checksumming them would block an
+/// async thread for longer than the hand-off takes.
 const INLINE_BYTES_MAX: usize = 256 << 10;
-/// Up to so many bytes are looked for more than once: each look copies what has come of them so far.
+/// The largest read that polls the page cache repeatedly. Each poll copies the bytes that have arrived so
+/// far.
 const AGAIN_BYTES_MAX: usize = 16 << 10;
-/// … and no more often than this, however many wait: each look keeps a thread at work, and other roles may share its cores.
+/// Maximum polls per read, however many reads are waiting. Polling keeps a thread busy, and other services
+/// may share the cores.
 const AGAIN_MAX: u32 = 200;
 
-/// Records up to this are read into memory that each thread keeps: of what was read only the data are allocated.
+/// Records up to this size are read into a thread-local buffer, so that only their data needs an allocation.
 const SCRATCH_BYTES: usize = 8 << 10;
 
 thread_local! {
     static SCRATCH: RefCell<[u8; SCRATCH_BYTES]> = const { RefCell::new([0; SCRATCH_BYTES]) };
 }
 
-/// A needle that may be here, as the index knows it; nothing is read yet.
+/// The index's candidates for a needle, before any record is read.
 pub struct Located {
     pub(super) volume: Arc<Volume>,
     pub(super) key: NeedleKey,
     pub(super) cookie: Cookie,
     slots: Candidates,
     length_max: u32,
-    /// Where the volume's records ended when it was found. Its own ends before: nothing behind is read because it might be longer.
+    /// The end of the volume's records at the time of the lookup. Reads sized by the length bound are clamped
+    /// to it.
     pub(super) end: u64,
 }
 
-/// How bytes at an offset of the file come: whole, cut short by the end of the records, or not without waiting.
+/// A function that reads bytes at a file offset. It returns the length read, which is short only at the end
+/// of the records, or `None` if it would block.
 pub(super) type Fill<'a> = &'a dyn Fn(&mut [u8], u64) -> io::Result<Option<usize>>;
 
-/// What stands at a slot.
+/// The result of reading one candidate slot.
 pub(super) enum Found<T> {
     Needle(T),
-    /// Another needle, whose name has the same hash.
+    /// Another needle whose name has the same hash.
     Other,
-    /// Not known without waiting for the disk.
+    /// The read would block.
     Later,
 }
 
@@ -136,7 +140,8 @@ impl Found<Needle> {
 }
 
 impl Volume {
-    /// Records that may be a needle's, and where all records end; `None` where the index is on disk.
+    /// Returns the candidates from an in-memory index and the end of the records. Returns `None` if the index
+    /// is on disk.
     pub(super) fn known(&self, key: NeedleKey, cookie: Cookie) -> Option<(Candidates, u64)> {
         let name = self.seeds.name(key, cookie);
         let content = self.content.read();
@@ -146,7 +151,7 @@ impl Volume {
         }
     }
 
-    /// Where a needle may be, by an index on disk.
+    /// Looks a needle up in an on-disk index.
     pub(super) async fn locate(
         self: Arc<Self>,
         key: NeedleKey,
@@ -180,7 +185,7 @@ impl Volume {
         ReadError::Corrupt { volume: self.id, offset: slot.offset, reason }
     }
 
-    /// Reads from the record's byte `from` on, at most `len` bytes: the records may end before.
+    /// Reads `len` bytes from offset `from` of the record, or fewer at the end of the volume's records.
     pub(super) fn fetch(
         &self,
         slot: Slot,
@@ -196,7 +201,7 @@ impl Volume {
         }))
     }
 
-    /// The same into memory that is there.
+    /// Like `fetch`, into an existing buffer.
     fn fetch_into<'a>(
         &self,
         slot: Slot,
@@ -208,7 +213,8 @@ impl Volume {
         Ok(read.map(|read| bytes.get(..read).unwrap_or_default()))
     }
 
-    /// The front of the record at `slot`, if it is that needle's. `Other` where it is another's.
+    /// Decodes the header and checksums of the record at `slot`. Returns `None` if it belongs to another
+    /// needle.
     pub(super) fn front<'a>(
         &self,
         slot: Slot,
@@ -251,7 +257,8 @@ impl Volume {
         })
     }
 
-    /// Where in the bytes of a record stands what is wanted of it, all of it verified; `None` where it is another's.
+    /// Verifies a whole record and returns the position of `span` within `bytes`. Returns `None` if it
+    /// belongs to another needle.
     fn wanted(
         &self,
         slot: Slot,
@@ -269,7 +276,7 @@ impl Volume {
         Ok(Some((front.needle, start + range.start..start + range.end)))
     }
 
-    /// Little of a long needle.
+    /// Reads a small range of a large needle.
     fn get_blocks(
         &self,
         slot: Slot,
@@ -284,7 +291,7 @@ impl Volume {
         Ok(data.map_or(Found::Later, |data| Found::new(front.needle, data)))
     }
 
-    /// A range of a needle by the blocks that hold it.
+    /// Reads and verifies the blocks that contain `range`, and returns that range.
     pub(super) fn blocks(
         &self,
         slot: Slot,
@@ -297,7 +304,8 @@ impl Volume {
         let start = first * BLOCK_BYTES;
         let end = range.end.next_multiple_of(BLOCK_BYTES).min(length as usize);
         let buffers = &self.shared.buffers;
-        // Others are held in as little memory as they need: that is what was taken for them.
+        // Only full-size parts use pooled buffers. Others are allocated exactly, to match the budget reserved
+        // for them.
         let is_part = end - start == READ_PART_BYTES;
         let mut buffer = if is_part { buffers.filled() } else { vec![0; end - start] };
         let place = buffer.get_mut(..end - start).unwrap_or_default();
@@ -313,29 +321,30 @@ impl Volume {
         Ok(Some(if is_part { buffers.lend(buffer, range) } else { part(buffer, range) }))
     }
 
-    /// As [`Fill`], of records that end at `end`: never waits.
+    /// A non-blocking [`Fill`] for records that end at `end`.
     pub(super) fn cached(&self, bytes: &mut [u8], at: u64, end: u64) -> io::Result<Option<usize>> {
         let bytes = before(bytes, at, end);
         let len = bytes.len();
-        // The kernel gives what is cached of it, which may be a part.
+        // The kernel may return only the cached part, which counts as a miss.
         let read = self.data.try_read_cached(bytes, at)?;
         Ok(read.filter(|read| *read == len || is_broken(Rule::CachedWhole)))
     }
 
-    /// As [`Fill`], of records that end at `end`: waits for the disk.
+    /// A blocking [`Fill`] for records that end at `end`.
     pub(super) fn uncached(&self, bytes: &mut [u8], at: u64, end: u64) -> io::Result<Option<usize>> {
         let bytes = before(bytes, at, end);
         read_exact_at(self.data.as_ref(), bytes, at).map(|()| Some(bytes.len()))
     }
 
-    /// Runs `work` where it may block. What it needs memory for it makes itself: whoever waits for a thread holds none.
+    /// Runs `work` on a blocking thread. It allocates its own buffers, so that reads waiting for a thread
+    /// hold no memory.
     pub(super) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let permit = self.shared.reads.clone().acquire_owned().await.map_err(|_| ReadError::Closing)?;
         let done = hay_blocking::blocking(self.shared.disk.as_ref(), move || {
-            // Held by the work, not by a caller who may go.
+            // The closure holds the permit, because the caller may cancel.
             let _permit = permit;
             work()
         });
@@ -343,18 +352,18 @@ impl Volume {
     }
 }
 
-/// As much of the room for what stands at `at` as there is in front of `end`.
+/// Shortens the buffer so that a read at `at` does not pass `end`.
 fn before(bytes: &mut [u8], at: u64, end: u64) -> &mut [u8] {
     let len = bytes.len().min(end.saturating_sub(at) as usize);
     bytes.get_mut(..len).unwrap_or_default()
 }
 
-/// A slice; a small one of a large buffer must not keep it in memory.
+/// Returns a range of the buffer. A small range is copied, so that it does not keep a large buffer alive.
 fn part(mut bytes: Vec<u8>, range: Range<usize>) -> Bytes {
     match bytes.get(range.clone()) {
         Some(few) if few.len() < bytes.len() / 2 => Bytes::copy_from_slice(few),
         _ => {
-            // Cut by its owner: a second handle on it, as for a slice, would be allocated.
+            // Trim in place: slicing would allocate a shared reference count.
             bytes.truncate(range.end);
             let mut bytes = Bytes::from(bytes);
             bytes.advance(range.start);
@@ -364,10 +373,10 @@ fn part(mut bytes: Vec<u8>, range: Range<usize>) -> Bytes {
 }
 
 impl Located {
-    /// By the `slots` that the index leads to, and where all records ended then.
+    /// Takes the index's candidates and the end of the records at the time of the lookup.
     ///
     /// # Errors
-    /// Absent, or lost, where there are none.
+    /// Returns `Absent` or `Lost` if there are no candidates.
     pub(super) fn new(
         volume: Arc<Volume>,
         (key, cookie): (NeedleKey, Cookie),
@@ -377,12 +386,12 @@ impl Located {
         Ok(Self { volume, key, cookie, slots, length_max, end })
     }
 
-    /// Bytes of its data at most.
+    /// Upper bound on the needle's data length.
     pub fn length_max(&self) -> u32 {
         self.length_max
     }
 
-    /// Bytes that reading `span` of it holds at most.
+    /// Upper bound on the memory needed to read `span`.
     pub fn held_bytes(&self, span: Span) -> usize {
         match span.takes_all(self.length_max) {
             true => front_len(self.length_max) + self.length_max as usize,
@@ -390,25 +399,22 @@ impl Located {
         }
     }
 
-    /// Reads and verifies what is wanted of it.
-    ///
-    /// # Errors
-    /// Absent, corrupt and failed are told apart; `OutOfRange`.
+    /// Reads and verifies `span` of the needle.
     pub async fn read(self, span: Span) -> Result<Needle, ReadError> {
         let (bytes, name) = (self.held_bytes(span), (self.key, self.cookie));
         let get = move |volume: &Volume, slot, fill: Fill<'_>| volume.get(slot, name, span, fill);
         match self.slots.peek().map(|slot| self.look(slot, bytes, &get)) {
-            // Nearly always.
+            // The fast path: the first candidate is cached and correct.
             Some(Ok(Found::Needle(needle))) => {
                 self.volume.count(&needle);
                 Ok(needle)
             }
-            // Boxed, as whatever is seldom: a future is moved with all that it may ever hold.
+            // Box the rare path, because a future is as large as its largest state and gets moved.
             first => Box::pin(self.read_on(bytes, get, first)).await,
         }
     }
 
-    /// The same where the first look was not enough: `first` has come of it.
+    /// The slow path of `read`. `first` is the result of the first attempt.
     async fn read_on(
         self,
         bytes: usize,
@@ -423,7 +429,7 @@ impl Located {
         read
     }
 
-    /// What stands at a slot, if it is cached.
+    /// Reads a slot without blocking. Returns `Later` if it is not cached or is too large.
     fn look<T>(
         &self,
         slot: Slot,
@@ -440,8 +446,9 @@ impl Located {
         found
     }
 
-    /// The first of the records that is this needle's and whole, whether it is cached or not. `bytes`: what is read for one;
-    /// `first`: what has come of a look at the first, where there was one.
+    /// Returns the first candidate that is this needle and is intact, waiting for the disk if necessary.
+    /// `bytes` is the size of one read. `first` is the result of an earlier attempt on the first candidate,
+    /// if any.
     pub(super) async fn search<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -463,11 +470,12 @@ impl Located {
                 }
             }
         }
-        // A damaged record may have been this needle's, or another's with the same hash: that can't be told any more.
+        // A corrupt record could be this needle or another with the same hash, so report the error instead of
+        // absence.
         Err(failed.unwrap_or_else(|| self.volume.absent()))
     }
 
-    /// What stands at a slot that is not cached.
+    /// Reads a slot that is not cached, by polling or on a blocking thread.
     async fn waited<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -477,14 +485,14 @@ impl Located {
         let (volume, shared, end) = (&self.volume, &self.volume.shared, self.end);
         let before = shared.clock.monotonic();
         let wait = shared.looks.wait();
-        // A simulated disk brings nothing by being looked at.
+        // Polling has no effect on a simulated disk.
         let mut looks = bytes <= AGAIN_BYTES_MAX && shared.disk.takes().is_none() && wait.looks();
         let (mut found, mut left) = (Ok(Found::Later), AGAIN_MAX);
         while looks {
             tokio::task::yield_now().await;
             found = get(volume, slot, &|bytes, at| volume.cached(bytes, at, end));
             left -= 1;
-            // What comes late would have come as soon by a thread.
+            // A late result counts as a failure, because a thread would have been as fast.
             let is_late = left == 0 || wait.is_late(shared.clock.monotonic().saturating_sub(before));
             let has_come = !matches!(found, Ok(Found::Later));
             looks = !has_come && !is_late;

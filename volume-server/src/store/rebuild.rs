@@ -1,14 +1,15 @@
-//! A copy whose file can't be written to any more, written anew beside it.
+//! Rebuilds: replacing an unwritable or corrupt volume file with a new one written beside it.
 //!
-//! The old file is left as it is: it is read from, and copied from, until the new one has all of it that can be read. Order:
-//! the new state, which says that it is being filled; the new data file; the needles; its seal; the new state without the
-//! mark. From there on a start finishes what is left, before it a start removes the new files. Then the data file takes its
-//! place, the directory is synced, and checkpoint and state follow. Each step may be repeated.
+//! The old file stays unchanged and serves reads and copying until the new one holds all its readable
+//! needles. The order is: the new state with the *filling* mark, the new data file, the needles, the seal,
+//! and the new state without the mark. That is the commit point: a restart deletes the new files before it
+//! and finishes the switch after it. Then the data file is renamed, the directory is synced, and the
+//! checkpoint and state follow. Each step is idempotent.
 //!
-//! An old file is kept under another name where the new one may lack needles: people may still get something out of it.
+//! If the new file may be missing needles, the old one is kept under another name for manual recovery.
 //!
-//! Until the end the disk holds both. So none is begun without room for all of it, and one that finds no room for the rest is
-//! given up: its files only keep others from writing.
+//! The disk holds both files until the end. A rebuild therefore starts only if there is space for all of it.
+//! One that runs out of space is abandoned, because its files would only block other writes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,12 +31,12 @@ use super::rules::{Rule, is_broken};
 use super::{Store, volume::Volume};
 
 impl Store {
-    /// A volume that is being written anew here.
+    /// Returns the new volume of a rebuild in progress.
     pub(super) fn rebuilt(&self, id: VolumeId) -> Option<Arc<Volume>> {
         self.rebuilds.read().get(&id).cloned()
     }
 
-    /// Makes the new files, or goes on with those of an earlier try.
+    /// Creates the new files, or resumes with those of an earlier attempt.
     pub(super) fn begin_rebuild(
         &self,
         id: VolumeId,
@@ -46,7 +47,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         let _one_at_a_time = self.creation.lock();
         if let Some(reason) = self.unsettled.read().get(&id) {
-            // They may be all that is left of an earlier one.
+            // Those files may be all that is left of an earlier rebuild.
             let reason = format!(
                 "files of a copy that was written anew are in the way, which this server could not use: {reason}"
             );
@@ -54,7 +55,8 @@ impl Store {
         }
         let paths = VolumePaths::anew(&self.shared.config.dir, id);
         if let Some(begun) = self.rebuilt(id) {
-            // One that is whole has only not taken its place yet; one that was given up may have left files.
+            // Resume a finished rebuild that only needs the switch, or a healthy unfinished one. A cancelled
+            // one may have left files to delete.
             let state = begun.state.load_full();
             let is_sound = begun.class == class && state.read_only.is_none();
             if !begun.retired.load(Ordering::Acquire) && (!state.filling || is_sound) {
@@ -82,7 +84,7 @@ impl Store {
         }
     }
 
-    /// Seals the new file and puts it in the place of the old one.
+    /// Seals the new file and replaces the old one with it.
     pub(super) fn finish_rebuild(
         &self,
         new: &Arc<Volume>,
@@ -91,10 +93,10 @@ impl Store {
     ) -> Result<(), StoreError> {
         let id = new.id;
         seal_filled(new, epoch)?;
-        // Its appender may still be about to cut what lies behind its end, and to write its checkpoint.
+        // Wait for the appender, which may still be truncating the file and writing its checkpoint.
         drop(new.sealing.lock());
         let done = new.change_state(|state| {
-            // A sync that failed leaves nobody to say what of the new file is on disk: the old one must not go for it.
+            // After a failed sync the new file's contents are unknown, so it must not replace the old one.
             if state.read_only.is_none() {
                 state.filling = false;
                 state.incomplete = incomplete;
@@ -120,7 +122,7 @@ impl Store {
         take_place(self.shared.disk.as_ref(), &self.shared.config.dir, &state)?;
         match recover::open(&self.shared, id)? {
             Opened::Volume(volume) => {
-                // Counted since the start of the server, whichever file was read.
+                // The read count runs from server startup, across files.
                 let reads = old.as_ref().map_or(0, |old| old.reads.load(Ordering::Relaxed));
                 volume.reads.store(reads, Ordering::Relaxed);
                 volume.queue.close();
@@ -134,10 +136,10 @@ impl Store {
         }
     }
 
-    /// Gives up what was written anew, unless it is whole already: the old file is what it was. Repeatable. Blocks.
+    /// Cancels an unfinished rebuild, leaving the old file unchanged. Idempotent. Blocks.
     ///
     /// # Errors
-    /// I/O: the new files may still be there.
+    /// After an I/O error, the new files may still exist.
     pub fn abort_rebuild(&self, id: VolumeId) -> Result<(), StoreError> {
         let _one_at_a_time = self.creation.lock();
         match self.rebuilt(id).filter(|begun| begun.state.load().filling) {
@@ -155,12 +157,12 @@ impl Store {
     }
 }
 
-/// Ends whatever still works on a volume's files: from now on they are another one's.
+/// Stops all work on a volume's files, so that another volume object can take them over.
 pub(super) fn retire(volume: &Volume) {
     let (done, closed) = mpsc::sync_channel(1);
     if volume.queue.control(Control::Close { done }).is_ok() {
         volume.take_turn();
-        // It has ended, with an answer or without.
+        // The appender has exited, whether or not it replied.
         let _ = closed.recv();
     }
     volume.zero.stop();
@@ -169,8 +171,8 @@ pub(super) fn retire(volume: &Volume) {
     volume.retired.store(true, Ordering::Release);
 }
 
-/// Finishes, or removes, what an earlier process was writing anew. Where that can't be done, or nobody can tell which of the
-/// two it should be, it concerns that volume alone: its files stay as they are, and the reason is given.
+/// Finishes or discards the rewrites that an earlier process left. If that fails, or the right action is
+/// unknown, the volume's files stay as they are and the reason is returned. Other volumes are unaffected.
 pub(super) fn settle(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<VolumeId, String>, StoreError> {
     let settled = layout::anew(disk, dir)?.into_iter().filter_map(|id| {
         let reason = settle_one(disk, dir, id).err()?.in_words();
@@ -193,14 +195,14 @@ fn settle_one(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<(), StoreErro
     }
 }
 
-/// Whether something stands in a copy that was being written anew, and the old file is gone.
+/// Whether the `.anew` data file holds records and the old data file is gone.
 pub(super) fn is_orphan(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
     let len = |path: &Path| disk.file_len(path).at(path);
     let held = len(&VolumePaths::anew(dir, id).data)?.is_some_and(|len| len > SUPERBLOCK_BYTES as u64);
     Ok(held && len(&VolumePaths::new(dir, id).data)?.is_none())
 }
 
-/// The state of a copy that was written anew, if it is whole and has only to take its place.
+/// Returns the state of a rewrite that is finished and only needs the switch.
 pub(super) fn ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<Option<State>, StoreError> {
     let path = VolumePaths::anew(dir, id).state;
     let Some(bytes) = read_file(disk, &path, recover::STATE_BYTES_MAX).at(&path)? else { return Ok(None) };
@@ -212,14 +214,14 @@ pub(super) fn ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<Option<
     }
 }
 
-/// What an earlier try has moved is not there any more.
+/// Renames the new files into place. Skips those that an earlier attempt already moved.
 pub(super) fn take_place(disk: &dyn Disk, dir: &Path, state: &State) -> Result<(), StoreError> {
     let (new, own) = (VolumePaths::anew(dir, state.volume), VolumePaths::new(dir, state.volume));
     let move_over = |from: &Path, to: &Path| match disk.file_len(from).at(from)? {
         Some(_) => disk.rename(from, to).at(from).map(|()| true),
         None => Ok(false),
     };
-    // The old file may have what the new one lacks, but not where all that it had was compared with the new one.
+    // The old file may hold needles that the new one lacks, unless a compaction compared the two.
     let keeps = state.incomplete && !state.compacted;
     if keeps && disk.file_len(&new.data).at(&new.data)?.is_some() {
         let kept = own.replaced(state.incarnation);
@@ -229,12 +231,13 @@ pub(super) fn take_place(disk: &dyn Disk, dir: &Path, state: &State) -> Result<(
                 "a copy was written anew, and may lack needles; the old file is kept"
             );
         }
-        // Its new name first: a power failure could keep the other's alone, and that is over the old file.
+        // Sync this rename first. After a power failure the next one could survive alone and overwrite the
+        // old file.
         disk.sync_dir(dir).at(dir)?;
     }
     let is_moved = move_over(&new.data, &own.data)?;
     disk.sync_dir(dir).at(dir)?;
-    // They name places in the old file. Of an empty new one there is no checkpoint that would replace the old one's.
+    // These refer to offsets in the old file. An empty new file has no checkpoint to replace the old one.
     let mut stale = vec![&own.tombstones];
     if is_moved && disk.file_len(&new.checkpoint).at(&new.checkpoint)?.is_none() {
         stale.push(&own.checkpoint);
@@ -250,7 +253,8 @@ pub(super) fn take_place(disk: &dyn Disk, dir: &Path, state: &State) -> Result<(
     discard(disk, &new)
 }
 
-/// The state first: one that says that all is there must not outlive the data.
+/// Deletes a volume's files, the state first: a state that marks the copy as finished must not outlive its
+/// data.
 pub(super) fn discard(disk: &dyn Disk, paths: &VolumePaths) -> Result<(), StoreError> {
     for path in paths.all() {
         if disk.file_len(&path).at(&path)?.is_some() {

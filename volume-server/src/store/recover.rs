@@ -1,8 +1,8 @@
-//! Opening a volume: superblock, state, checkpoint, replay of the tail, and what to do about a torn end.
+//! Opens a volume: reads the superblock, state and checkpoint, replays the tail and handles a torn write.
 //!
-//! Order after a torn write: persist that needles may be lost, set the tail aside in a file of its own, sync that, then cut,
-//! write and sync what may be in memory only, and only then append. A crash in between finds the tail still there, or cut and
-//! kept.
+//! After a torn write the order is: persist the *incomplete* flag, quarantine the tail in its own file and
+//! sync it, truncate, and rewrite and sync the bytes that may be only in the page cache. Only then are
+//! appends accepted. After a crash in between, the tail is either still in place or safely quarantined.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -32,21 +32,19 @@ use super::zero::ZeroAhead;
 use crate::limits::CHECKPOINT_PIECE_BYTES;
 
 pub(super) const STATE_BYTES_MAX: u64 = 8 << 10;
-/// Pieces in which a torn tail is looked at and copied.
+/// The buffer size for scanning and copying a torn tail.
 const PIECE_BYTES: usize = 1 << 20;
-/// Torn tails of one offset that are kept.
+/// Maximum number of quarantined tails kept for one offset.
 const TORN_FILES_MAX: u32 = 1000;
 
-/// A volume whose files can't be used. Its needles are not absent: they can't be read here.
+/// A volume that cannot be opened. Its needles are unreadable here, but must not be reported as absent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokenVolume {
-    /// Which volume.
     pub id: VolumeId,
-    /// What is wrong.
     pub reason: String,
 }
 
-/// What opening gives.
+/// The result of opening a volume.
 pub(crate) enum Opened {
     Volume(Arc<Volume>),
     Broken(BrokenVolume),
@@ -55,13 +53,13 @@ pub(crate) enum Opened {
 /// Opens a volume.
 ///
 /// # Errors
-/// What concerns the whole directory: another cluster, another version. What is wrong with one volume alone makes it
-/// [`Opened::Broken`], until the next start.
+/// Fails only for problems that affect the whole directory: another cluster or another format version. A
+/// problem with just this volume makes it [`Opened::Broken`] until the next startup.
 pub(crate) fn open(shared: &Arc<Shared>, id: VolumeId) -> Result<Opened, StoreError> {
     open_at(shared, id, VolumePaths::new(&shared.config.dir, id))
 }
 
-/// The same of files that have other names.
+/// Like `open`, with explicit paths.
 pub(crate) fn open_at(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Opened, StoreError> {
     match try_open(shared, id, paths) {
         Err(StoreError::Io { path, source }) => {
@@ -71,11 +69,9 @@ pub(crate) fn open_at(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) ->
     }
 }
 
-/// Whether a data file that no inventory names is a volume. Without a state, and with nothing in it, its making was cut
-/// short by a program that wrote the data first: who else has it is not known, and it is made anew when a master says so.
-///
-/// # Errors
-/// I/O.
+/// Whether a data file that is not in the inventory is a volume. An empty one without a state file is an
+/// interrupted creation by a version that wrote the data file first. Its members are unknown, so it is
+/// recreated on a master's command.
 pub(crate) fn is_made(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
     let paths = VolumePaths::new(dir, id);
     let len = |path| disk.file_len(path).at(path);
@@ -107,7 +103,7 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
     volume.checkpoint_at.store(covered, Ordering::Relaxed);
     match settle(&volume, &outcome, covered) {
         Ok(()) => {}
-        // Nothing is wrong with the volume: the next start may find room.
+        // The volume itself is healthy, and the next startup may find enough space.
         Err(error) if error.is_want_of_room() => return Err(error),
         Err(error) => {
             volume.fail(&format!("what its last write left could not be settled: {}", error.in_words()));
@@ -120,7 +116,7 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
     }
     let state = volume.state.load_full();
     let is_done = state.sealed.is_some() && !state.filling;
-    // An index on disk may have been made anew: not once more at the next start.
+    // An on-disk index may have just been rebuilt. A checkpoint saves the next startup from repeating that.
     if state.read_only.is_none() && (is_done || shared.rows.is_some()) {
         upkeep::checkpoint_now(&volume);
     }
@@ -135,7 +131,8 @@ fn broken(id: VolumeId, reason: String) -> Opened {
     Opened::Broken(BrokenVolume { id, reason })
 }
 
-/// The superblock, and whether it can be read. What one says that can't be also stands elsewhere.
+/// Returns the superblock and whether it was readable. An unreadable one is reconstructed from other files if
+/// possible.
 fn superblock(
     shared: &Shared,
     id: VolumeId,
@@ -146,7 +143,7 @@ fn superblock(
         let mut bytes = vec![0; SUPERBLOCK_BYTES];
         read_exact_at(data, &mut bytes, 0).map(|()| Superblock::decode(&bytes))
     };
-    // A medium may give other bytes once.
+    // Read again, because a failing disk may return wrong bytes once.
     let found = match read() {
         Ok(Ok(block)) => Ok(Ok(block)),
         _ => read(),
@@ -179,7 +176,8 @@ fn superblock(
     Ok(Ok((block, is_whole)))
 }
 
-/// What a superblock says, from the state file, where the first record proves that the two are of one writing.
+/// Reconstructs the superblock from the state file, if the first record proves that both belong to the same
+/// incarnation.
 fn remade(shared: &Shared, id: VolumeId, paths: &VolumePaths, data: &dyn DiskFile) -> Option<Superblock> {
     let bytes = read_file(shared.disk.as_ref(), &paths.state, STATE_BYTES_MAX).ok().flatten()?;
     let State { volume, incarnation, class, epoch, .. } = State::decode(&bytes).ok()?;
@@ -191,7 +189,7 @@ fn remade(shared: &Shared, id: VolumeId, paths: &VolumePaths, data: &dyn DiskFil
     is_its.then_some(block)
 }
 
-/// The state file. None may lack: it says which servers must have an append.
+/// Reads the state file. It is required, because it lists the servers that must store each append.
 fn state(
     shared: &Shared,
     paths: &VolumePaths,
@@ -205,7 +203,7 @@ fn state(
     let found = State::decode(&bytes).or_else(|error| mended(shared, paths, block, &bytes).ok_or(error));
     Ok(match found {
         Ok(state) if is_of(&state, block) => Ok(state),
-        // A creation was repeated, and cut short between its two files: nothing was ever appended.
+        // A repeated creation was interrupted between its two files, so nothing was ever appended.
         Ok(other) if other.volume == block.volume && is_empty => {
             let epoch = other.epoch.max(block.epoch);
             let state = State { incarnation: block.incarnation, epoch, ..other };
@@ -217,7 +215,8 @@ fn state(
     })
 }
 
-/// A state file of which a bit has flipped, written anew as it was: a second one could not be told any more.
+/// Corrects a flipped bit in the state file and rewrites the file, because a second flip could not be
+/// corrected.
 fn mended(shared: &Shared, paths: &VolumePaths, block: &Superblock, bytes: &[u8]) -> Option<State> {
     let state = State::mended(bytes).filter(|state| is_of(state, block))?;
     tracing::warn!(file = %paths.state.display(), "a bit of the file had flipped, and was put right");
@@ -227,13 +226,13 @@ fn mended(shared: &Shared, paths: &VolumePaths, block: &Superblock, bytes: &[u8]
     Some(state)
 }
 
-/// Whether a state is that of the file that the superblock stands in.
+/// Whether the state and the superblock belong to the same volume and incarnation.
 pub(super) fn is_of(state: &State, block: &Superblock) -> bool {
     (state.volume, state.incarnation) == (block.volume, block.incarnation)
 }
 
-/// Makes a state for a volume that has lost its own. What that said of epochs, of servers that must have an append, and of needles that
-/// are lost nobody knows. So by this one the volume is read, and takes nothing until it is written anew.
+/// Writes a replacement for a lost state file. The epoch, the members and any lost needles are unknown, so
+/// the volume is marked incomplete and stays read-only until it is rewritten.
 pub(super) fn make_state(shared: &Shared, id: VolumeId) -> Result<(), StoreError> {
     let paths = VolumePaths::new(&shared.config.dir, id);
     let data = shared.disk.open(&paths.data, OpenMode::Read).at(&paths.data)?;
@@ -260,11 +259,11 @@ pub(crate) fn first_state(block: &Superblock) -> State {
     }
 }
 
-/// What a replay behind a checkpoint gives.
+/// The result of replaying the records after a checkpoint.
 pub(super) struct Found {
     pub outcome: Outcome,
     pub content: Content,
-    /// What the checkpoint covers.
+    /// The file length that the checkpoint covers.
     covered: u64,
 }
 
@@ -279,7 +278,7 @@ fn replay(
     replay_behind(&head, index, block.seeds(), state.sealed, data).at(&paths.data)
 }
 
-/// Takes into the index of a checkpoint what the file says behind it.
+/// Replays the records after a checkpoint into its index.
 pub(super) fn replay_behind(
     &Checkpoint { covered, garbage, .. }: &Checkpoint,
     mut index: NeedleIndex,
@@ -291,7 +290,7 @@ pub(super) fn replay_behind(
     let mut replay = Replay::new(seeds, covered, len, covered.max(sealed.unwrap_or(0)));
     let mut window = Vec::new();
     while let Some(range) = replay.wants() {
-        // A window is 1 MiB, or one record: it fits.
+        // A window is 1 MiB or one record, so the cast is lossless.
         window.resize((range.end - range.start) as usize, 0);
         read_exact_at(data, &mut window, range.start)?;
         replay.feed(&window, &mut index);
@@ -301,7 +300,8 @@ pub(super) fn replay_behind(
     Ok(Found { outcome, content, covered })
 }
 
-/// The newest checkpoint, if it is of this file. Any other is as good as none: the data stand for themselves.
+/// Loads the checkpoint of this file. If there is no usable one, returns an empty index, so that the whole
+/// file is replayed.
 fn checkpoint(
     shared: &Shared,
     paths: &VolumePaths,
@@ -327,7 +327,7 @@ fn checkpoint(
     })
 }
 
-/// Why a checkpoint is done without.
+/// Why a checkpoint is ignored.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Useless {
     #[error(transparent)]
@@ -336,7 +336,7 @@ pub(super) enum Useless {
     Io(#[from] io::Error),
 }
 
-/// `None` where there is none.
+/// Returns `None` if there is no checkpoint file.
 pub(super) fn read_checkpoint(
     disk: &dyn Disk,
     path: &Path,
@@ -352,7 +352,7 @@ pub(super) fn read_checkpoint(
     let (head, mut index, sections) = Checkpoint::decode(&bytes, len, block.volume, block.incarnation)?;
     let mut window = 0..0;
     for section in sections {
-        // All within the file's length, which was compared.
+        // `decode` has checked that every section lies within the file.
         if section.range.end > window.end {
             let start = section.range.start;
             window = start..section.range.end.max(len.min(start + CHECKPOINT_PIECE_BYTES as u64));
@@ -365,7 +365,7 @@ pub(super) fn read_checkpoint(
     Ok(Some((head, index)))
 }
 
-/// A volume of what is known of it.
+/// Builds the volume object from its parts.
 pub(super) fn assemble(
     shared: &Arc<Shared>,
     paths: VolumePaths,
@@ -408,9 +408,10 @@ pub(super) fn assemble(
     })
 }
 
-/// Acts on what the replay found: damage makes it read-only and untouched, a torn tail is set aside and cut.
+/// Acts on the outcome of a replay. Corruption makes the volume read-only and leaves the file untouched. A
+/// torn tail is quarantined and truncated.
 fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreError> {
-    // Before anything that makes the loss harder to see.
+    // Persist the flag before truncation removes the evidence.
     let is_lost = (outcome.lost || outcome.torn.is_some()) && !is_broken(Rule::LossRemembered);
     let marked = match is_lost {
         true => volume.mark_incomplete().at(&volume.paths.state),
@@ -430,7 +431,7 @@ fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreE
     }
     let state = volume.state.load();
     if state.read_only.is_some() {
-        // Nothing is cut or written where it is not known what is whole. Each opening finds the damage again.
+        // Never truncate or write a file whose integrity is unknown. Each startup finds the damage again.
         return Ok(());
     }
     marked?;
@@ -452,9 +453,11 @@ fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreE
     Ok(())
 }
 
-/// Puts on disk what a killed process wrote and may not have synced, before anything relies on it. Written anew: after a
-/// sync that failed the kernel holds such bytes for clean, and another sync alone would call them safe. `from` and `to`: where
-/// records begin and end. What is read otherwise than a moment before must not be written over what is there.
+/// Makes durable the records that a killed process may not have synced, before anything relies on them.
+/// `from` and `to` are record boundaries.
+///
+/// The bytes are rewritten first: after a failed sync the kernel treats such pages as clean, and another sync
+/// alone would falsely succeed. They are also verified again, so that a bad read is never written back.
 pub(super) fn harden(data: &dyn DiskFile, seeds: Seeds, from: u64, to: u64) -> io::Result<()> {
     if is_broken(Rule::RecoveredTailSynced) {
         return Ok(());
@@ -472,8 +475,8 @@ pub(super) fn harden(data: &dyn DiskFile, seeds: Seeds, from: u64, to: u64) -> i
     data.sync_data()
 }
 
-/// Copies what follows `from`, the zeros at its end apart, to a file beside the volume, durably. Where there is nothing else it
-/// makes none.
+/// Durably quarantines the bytes from `from` onward, without trailing zeros, in a file beside the volume.
+/// Creates no file if they are all zeros.
 pub(super) fn set_aside(volume: &Volume, from: u64) -> Result<(), StoreError> {
     let path = &volume.paths.data;
     let disk = volume.shared.disk.as_ref();

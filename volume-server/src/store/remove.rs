@@ -1,8 +1,9 @@
-//! The end of a volume in which nothing was ever stored, or of which compaction has left nothing. Nothing here deletes any other,
-//! whoever says that it may go.
+//! Deletes an empty volume: one that never stored a needle, or that compaction has emptied. No other volume
+//! is ever deleted, whatever the masters say.
 //!
-//! Order: its seal, after which nothing is stored any more; a second look; the inventory without it; its data; the rest. What a
-//! crash leaves behind is the whole volume, which is there again and is still empty, or a state file, which is no volume.
+//! The order is: seal the volume to stop appends, check again that it is empty, remove it from the inventory,
+//! delete the data file, and delete the other files. A crash leaves either the whole volume, which reappears
+//! and is still empty, or only a state file, which is not a volume.
 
 use hay_common::ids::VolumeId;
 use hay_needle::SUPERBLOCK_BYTES;
@@ -12,19 +13,19 @@ use super::rebuild::retire;
 use super::{Store, layout, volume::Volume};
 
 impl Store {
-    /// Whether a volume is here and nothing was ever stored in it.
+    /// Whether the volume exists here and has no records.
     pub fn is_blank(&self, id: VolumeId) -> bool {
         self.rebuilt(id).is_none() && self.volume(id).is_some_and(|volume| is_blank(&volume))
     }
 
-    /// Seals and deletes a volume in which nothing was ever stored; any other stays. Whether it is deleted. Blocks.
+    /// Seals and deletes a volume if it has no records. Returns whether it was deleted. Blocks.
     ///
     /// # Errors
-    /// I/O: it may still be there, now or after the next start.
+    /// After an I/O error, the volume may still exist or may reappear at the next startup.
     pub fn remove_blank(&self, id: VolumeId) -> Result<bool, StoreError> {
         let Some(volume) = self.volume(id).filter(|_| self.is_blank(id)) else { return Ok(false) };
         self.seal(id, volume.state.load().epoch)?;
-        // Its appender may still be about to cut what lies behind its end.
+        // Wait for the appender, which may still be truncating the file after the seal.
         drop(volume.sealing.lock());
         let _none_under_way = self.no_compaction_of(id);
         let _one_at_a_time = self.creation.lock();
@@ -50,7 +51,7 @@ impl Store {
     }
 }
 
-/// One that is damaged, or has lost what it had, may have held something.
+/// A read-only or incomplete volume may have held needles, so it never counts as empty.
 fn is_blank(volume: &Volume) -> bool {
     let state = volume.state.load();
     let is_well = state.read_only.is_none() && !state.incomplete && !state.filling;

@@ -1,5 +1,5 @@
-//! The rows of all indexes of a server that are on disk, in a directory of their own. Nothing depends on them: where they can't be
-//! opened they are made again, from the files of the volumes.
+//! The database that holds all on-disk indexes of a server, in its own directory. It is derived data: if it
+//! cannot be opened, it is rebuilt from the volume files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,10 @@ use super::error::{At, StoreError};
 use super::layout::VolumePaths;
 use crate::limits::{INDEX_CACHE_BYTES, INDEX_SCAN_ROWS};
 
-/// A file among those of an engine says that they are damaged, and are to be made again.
+/// A marker file in the database directory, which means that the database is corrupt and must be rebuilt.
 const DAMAGED: &str = "DAMAGED";
 
-/// What holds the rows. Each has a directory of its own.
+/// The database engine. Each has its own directory name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     LevelDb,
@@ -44,7 +44,7 @@ impl Kind {
         }
     }
 
-    /// Those that a store has: one, unless it was stopped while another took its place.
+    /// The databases present in a store. There is more than one only after an interrupted change of engine.
     fn found(store: &Path) -> impl Iterator<Item = (Self, PathBuf)> {
         Self::ALL.into_iter().map(|kind| (kind, store.join(kind.name()))).filter(|(_, dir)| dir.is_dir())
     }
@@ -64,31 +64,31 @@ impl Kind {
     }
 }
 
-/// Where a store has its index on disk.
+/// The directory of the store's on-disk index, if there is one.
 pub(super) fn found(store: &Path) -> Option<PathBuf> {
     Kind::found(store).next().map(|(_, dir)| dir)
 }
 
-/// Whether a file of this name, in the directory of a store, is the needle index.
+/// Whether this entry of a store's directory is an index database.
 pub(super) fn is_index(name: &str) -> bool {
     Kind::ALL.iter().any(|kind| kind.name() == name)
 }
 
-/// An open engine.
+/// An open index database.
 pub(crate) struct Rows {
-    /// `None` once the store is closed: another one may open it.
+    /// `None` after the store is closed, so that another store can open the database.
     engine: RwLock<Option<Box<dyn Engine>>>,
     disk: SharedDisk,
     dir: PathBuf,
-    /// Why it is not relied on any more. What it gives is read all the same, until the next start.
+    /// Why the database accepts no more changes. Reads continue until the next startup.
     failed: OnceLock<String>,
 }
 
 impl Rows {
-    /// Opens the rows of a store that has its indexes there. Those of another kind that are there are brought into checkpoints, and
-    /// removed.
+    /// Opens the configured database, or returns `None` for an in-memory index. A database of another kind is
+    /// converted to checkpoint files and deleted.
     pub fn open(config: &StoreConfig, disk: &SharedDisk) -> Result<Option<Arc<Self>>, StoreError> {
-        // What is simulated is the disk, and the engines have files of their own.
+        // The engines use real files, so they cannot run on a simulated disk.
         if disk.takes().is_some() {
             return Ok(None);
         }
@@ -119,7 +119,8 @@ impl Rows {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "damage was found in it"));
         }
         let rows = Self::of(kind.open(dir, cache_bytes).map_err(io::Error::other)?, disk, dir);
-        // Each volume will need its first row: better all of them now than one of them not.
+        // Read every header row now, while corruption can still trigger a rebuild, instead of failing one
+        // volume later.
         rows.writings()?.iter().try_for_each(|keys| rows.get(keys.head()).map(drop))?;
         Ok(rows)
     }
@@ -133,19 +134,19 @@ impl Rows {
         }
     }
 
-    /// Those of a store that nobody has open, to look at them; `None` where its indexes are in memory.
+    /// Opens the database of a closed store read-only. Returns `None` if it has none.
     pub fn open_to_read(disk: &SharedDisk, store: &Path) -> io::Result<Option<Self>> {
         let Some((kind, dir)) = Kind::found(store).next().filter(|_| disk.takes().is_none()) else {
             return Ok(None);
         };
         let rows =
             Self::of(kind.open_to_read(&dir, INDEX_CACHE_BYTES).map_err(io::Error::other)?, disk, &dir);
-        // Who only looks leaves no mark of what is found.
+        // Mark it as failed up front, so that a read-only check never writes the `DAMAGED` marker.
         let _ = rows.failed.set("it is only looked at".to_owned());
         Ok(Some(rows))
     }
 
-    /// Removes the index of one volume of a store that nobody has open.
+    /// Deletes one volume's index from the database of a closed store.
     pub fn forget_one(
         disk: &SharedDisk,
         store: &Path,
@@ -159,28 +160,28 @@ impl Rows {
         for (kind, dir) in Kind::found(store) {
             let forgotten =
                 Self::open_at(kind, disk, &dir, INDEX_CACHE_BYTES).and_then(|rows| rows.forget(&keys));
-            // All of them are made again then.
+            // If that fails, mark the whole database for a rebuild.
             forgotten.or_else(|_| atomic_publish(disk.as_ref(), &dir.join(DAMAGED), &[]))?;
         }
         Ok(())
     }
 
-    /// Why volumes take no changes before the next start.
+    /// The database failure, if any, that blocks changes to volumes until the next startup.
     pub fn failure(&self) -> Option<&str> {
         self.failed.get().map(String::as_str)
     }
 
-    /// Bytes of memory that all volumes share.
+    /// The database's memory use, shared by all volumes.
     pub fn memory_bytes(&self) -> u64 {
         self.engine.read().as_ref().map_or(0, |engine| engine.memory_bytes())
     }
 
-    /// A row; empty where there is none.
+    /// Returns a row, or an empty value if it does not exist.
     pub fn get(&self, key: &[u8]) -> io::Result<Vec<u8>> {
         self.ask(|engine| engine.get(key)).map(Option::unwrap_or_default)
     }
 
-    /// Tells of the rows in a range, in their order.
+    /// Calls `tell` for each row in a key range, in order.
     pub fn each(
         &self,
         (mut from, to): (Vec<u8>, Vec<u8>),
@@ -194,7 +195,7 @@ impl Rows {
         }
     }
 
-    /// The checkpoint of one writing of a volume; `None` where there is none that can be used.
+    /// Reads the header row of one incarnation. Returns `None` if there is no usable one.
     pub fn head(
         &self,
         volume: VolumeId,
@@ -209,7 +210,8 @@ impl Rows {
         Ok(found.ok())
     }
 
-    /// Writes changes of a volume's index at once, and durably with the row that vouches for all; without one nothing does any more.
+    /// Writes a volume's index changes atomically. With `head`, the write is synced and includes the header
+    /// row. Without it, the header row is deleted, which invalidates the volume's rows.
     pub fn write(&self, keys: &RowKeys, changes: &[Change], head: Option<Vec<u8>>) -> io::Result<()> {
         let mut batch = Batch::default();
         for same in changes.chunk_by(|one, next| one.name == next.name) {
@@ -226,7 +228,7 @@ impl Rows {
         self.ask(|engine| engine.write(batch, is_whole))
     }
 
-    /// Removes the rows of one writing of a volume.
+    /// Deletes the rows of one incarnation of a volume.
     pub fn forget(&self, keys: &RowKeys) -> io::Result<()> {
         match self.ask(|engine| engine.scan(keys.head(), &keys.end(), 1))?.is_empty() {
             true => Ok(()),
@@ -234,7 +236,7 @@ impl Rows {
         }
     }
 
-    /// Removes all rows but those that `is_known` says belong to a volume.
+    /// Deletes the rows of every incarnation that `is_known` rejects.
     pub fn forget_others(&self, is_known: impl Fn(&RowKeys) -> bool) -> io::Result<()> {
         self.writings()?.iter().filter(|keys| !is_known(keys)).try_for_each(|keys| self.forget(keys))
     }
@@ -249,7 +251,7 @@ impl Rows {
         Ok(writings)
     }
 
-    /// All of a volume's index, in memory; `None` where there is none that can be used.
+    /// Loads a volume's whole index into memory. Returns `None` if there is no usable header row.
     pub fn load(
         &self,
         volume: VolumeId,
@@ -278,7 +280,7 @@ impl Rows {
         for keys in self.writings()? {
             let paths = VolumePaths::new(store, keys.volume());
             let block = superblock(disk, &paths.data);
-            // Other files than the volume has now are nobody's.
+            // Skip rows that do not belong to the volume's current file.
             let Some(block) = block.filter(|block| RowKeys::new(block.volume, block.incarnation) == keys)
             else {
                 continue;
@@ -291,14 +293,15 @@ impl Rows {
         Ok(())
     }
 
-    /// Once what is under way has ended. Whoever asks later gets an error.
+    /// Closes the database once running calls have finished. Later calls fail.
     pub fn close(&self) {
-        // An appender that still has work must not take that for a fault of its volume.
+        // An appender that is still running must not treat the resulting errors as a fault of its volume.
         let _ = self.failed.set("the store is closed".to_owned());
         drop(self.engine.write().take());
     }
 
-    /// After an error nothing more is changed, and the next start makes new rows of damaged ones.
+    /// Calls the engine. The first error blocks further changes. Corruption also marks the database for a
+    /// rebuild at the next startup.
     fn ask<T>(&self, ask: impl FnOnce(&dyn Engine) -> Result<T, KvError>) -> io::Result<T> {
         let engine = self.engine.read();
         let engine = engine.as_deref().ok_or_else(|| io::Error::other("the store is closed"))?;

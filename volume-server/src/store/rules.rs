@@ -1,64 +1,65 @@
-//! Rules that a test breaks, to see that it would be found out (`tests/simulated/broken_rules.rs`). Only this crate's own tests
-//! can: elsewhere the answer is a constant, and the compiler leaves the question out.
+//! Safety rules that tests can disable, to prove that a violation would be detected
+//! (`tests/simulated/broken_rules.rs`). Outside this crate's tests `is_broken` is constant, and the checks
+//! compile away.
 
-/// A rule that the store keeps, asked for at its one place.
+/// A safety rule of the store, checked where the code enforces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// What is acknowledged was synced.
+    /// Appends are synced before they are acknowledged.
     SyncBeforeAnswer,
-    /// A file that takes another's place was synced before. It is the simulated disk that breaks this one.
+    /// A file is synced before it is renamed over another. The simulated disk breaks this rule.
     #[cfg(test)]
     SyncBeforeRename,
-    /// After a sync has failed nothing more is acknowledged.
+    /// Nothing is acknowledged after a failed sync.
     FailedSyncIsFinal,
-    /// A checkpoint covers only what is on disk.
+    /// A checkpoint covers only durable records.
     CheckpointAfterData,
-    /// The data's checksum is compared.
+    /// Reads verify the data's checksums.
     ChecksumCompared,
-    /// That of a block is, where no more of a needle is read.
+    /// Partial reads verify the checksums of their blocks.
     BlockSumCompared,
-    /// An append of an older epoch is refused.
+    /// An append with an older epoch is rejected.
     StaleEpochRefused,
-    /// A higher epoch is on disk before anything of it is acknowledged.
+    /// A higher epoch is persisted before any of its appends is acknowledged.
     EpochPersisted,
-    /// So is every other change of a volume's state: a seal, say.
+    /// Every other state change, such as a seal, is persisted too.
     StatePersisted,
-    /// A name is given once.
+    /// An append with an existing needle name is rejected.
     NameGivenOnce,
-    /// What is no whole record is read once more before it is believed. It is the simulated disk that breaks this one.
+    /// An invalid record is read again before it counts as damage. The simulated disk breaks this rule.
     #[cfg(test)]
     ReadAgain,
-    /// What is cached in part is read from the disk.
+    /// A partly cached record is read from the disk.
     CachedWhole,
-    /// Damage below the synced length is never cut.
+    /// Damage below the synced length is never truncated.
     SyncedTailKept,
-    /// Each batch says how much was synced before it.
+    /// Each batch header records the synced length.
     SyncedLengthTold,
-    /// What a killed process wrote is synced before it is relied on.
+    /// Records written by a killed process are synced before they are relied on.
     RecoveredTailSynced,
-    /// What a killed process renamed is durable before it is relied on.
+    /// Renames made by a killed process are synced before they are relied on.
     NamesSyncedAtStart,
-    /// A volume that is being filled vouches for nothing.
+    /// A volume that is being filled is marked as not authoritative.
     FillingMarked,
-    /// What was cut off may have been acknowledged: it is not called absent.
+    /// Truncated records may have been acknowledged, so their needles are not reported as absent.
     LossRemembered,
-    /// What is found damaged is known from then on.
+    /// Corruption is remembered once it is found.
     DamageRemembered,
-    /// What is deleted has a tombstone.
+    /// Every deletion writes a tombstone.
     TombstoneWritten,
-    /// Those of a sealed volume are synced, too.
+    /// The deletion journal of a sealed volume is synced.
     JournalSynced,
-    /// Key and cookie are compared in the record.
+    /// Reads compare the record's key and cookie.
     NameCompared,
-    /// Of a copy that was being written anew and the old one the whole one survives.
+    /// After an interrupted rewrite, the complete file survives, whether old or new.
     WholeCopySurvives,
-    /// Compaction copies what is whole, and no damage with new sums.
+    /// Compaction copies only intact data, and never gives corrupt data new checksums.
     WholeCopied,
-    /// A compacted file is on disk before it takes the old one's place.
+    /// A compacted file is synced before it replaces the old one.
     CompactionSynced,
-    /// What is deleted during a compaction stays deleted.
+    /// Needles deleted during a compaction stay deleted.
     DeletionsRepeated,
-    /// A compacted file takes the old one's place only if it holds the same.
+    /// A compacted file replaces the old one only if it holds the same needles.
     IndexesCompared,
 }
 
@@ -77,7 +78,7 @@ pub(crate) fn is_broken(rule: Rule) -> bool {
     BROKEN.get() == Some(rule)
 }
 
-/// Breaks one rule for this thread, or none.
+/// Disables one rule on this thread, or none.
 #[cfg(test)]
 pub(crate) fn break_rule(rule: Option<Rule>) {
     BROKEN.set(rule);

@@ -1,4 +1,5 @@
-//! Whether the disk has room. Asked of the kernel now and then, counted down in between.
+//! Tracks free disk space. The value is refreshed from the kernel periodically and decremented by writes in
+//! between.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hay_common::disk::{SharedDisk, Space};
 
-/// The room on the store's file system.
+/// The free space on the store's file system.
 pub struct FreeSpace {
     disk: SharedDisk,
     dir: PathBuf,
@@ -16,20 +17,14 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// Asks for the first time.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Creates the tracker and queries the file system.
     pub fn new(disk: SharedDisk, dir: PathBuf, reserve: u64) -> io::Result<Self> {
         let space = Self { disk, dir, reserve, free: AtomicU64::new(0), total: AtomicU64::new(0) };
         space.refresh()?;
         Ok(space)
     }
 
-    /// Asks again. Blocks.
-    ///
-    /// # Errors
-    /// Those of the disk; the old figures stand then.
+    /// Queries the file system again. After an error, the old values remain. Blocks.
     pub fn refresh(&self) -> io::Result<()> {
         let now = self.disk.space(&self.dir)?;
         self.free.store(now.free, Ordering::Relaxed);
@@ -37,35 +32,35 @@ impl FreeSpace {
         Ok(())
     }
 
-    /// Whether `bytes` more leave the reserve whole.
+    /// Whether writing `bytes` more leaves the reserve free.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.free.load(Ordering::Relaxed) >= self.reserve.saturating_add(bytes)
     }
 
-    /// Whether `bytes` more leave `floor` free, whatever the reserve is.
+    /// Whether writing `bytes` more leaves `floor` bytes free, ignoring the reserve.
     pub fn leaves(&self, floor: u64, bytes: u64) -> bool {
         self.free.load(Ordering::Relaxed) >= floor.saturating_add(bytes)
     }
 
-    /// Bytes above the reserve.
+    /// Free bytes above the reserve.
     pub fn spare(&self) -> u64 {
         self.free.load(Ordering::Relaxed).saturating_sub(self.reserve)
     }
 
-    /// Counts what was written.
+    /// Subtracts written bytes from the free space.
     pub fn take(&self, bytes: u64) {
-        // The closure never refuses.
+        // The closure always returns `Some`.
         let _ = self
             .free
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| Some(free.saturating_sub(bytes)));
     }
 
-    /// The disk said that it is full: no room until the kernel is asked again.
+    /// Sets the free space to zero until the next refresh, after a write found the disk full.
     pub fn exhausted(&self) {
         self.free.store(0, Ordering::Relaxed);
     }
 
-    /// The figures, as of now.
+    /// The current estimate.
     pub fn get(&self) -> Space {
         Space { free: self.free.load(Ordering::Relaxed), total: self.total.load(Ordering::Relaxed) }
     }

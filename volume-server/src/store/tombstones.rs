@@ -1,5 +1,5 @@
-//! Deleting needles. A volume that takes appends gets tombstones among its records; the data file of a sealed one never
-//! changes, so its tombstones go to a journal beside it. Space comes back by compaction.
+//! Deletes needles. A writable volume stores tombstones among its records. A sealed data file never changes,
+//! so its tombstones go to a separate journal. Compaction reclaims the space.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -19,34 +19,34 @@ use super::rules::{Rule, is_broken};
 use super::upkeep;
 use super::volume::{Shared, Volume};
 
-/// Needles by name, and where their records are.
+/// Needle names with their slots.
 pub(super) type Places = Vec<(NeedleKey, Cookie, Slot)>;
 
-/// The tombstones of a sealed volume. The file is made with the first of them.
+/// The deletion journal of a sealed volume. Its file is created with the first tombstone.
 #[derive(Default)]
 pub(crate) struct Journal {
     file: Option<Arc<dyn DiskFile>>,
     end: u64,
-    /// Places below what was synced that can't be read.
+    /// The number of corrupt ranges found when the journal was opened.
     pub damaged: u64,
 }
 
-/// A journal as far as it counts.
+/// The acknowledged part of a journal.
 pub(crate) struct Written {
     pub file: Arc<dyn DiskFile>,
     pub end: u64,
-    /// All of it could be read when the volume was opened: the index has what it says.
+    /// The whole journal was readable when the volume was opened, so the index includes all its deletions.
     pub was_whole: bool,
 }
 
 impl Journal {
-    /// All tombstones that were acknowledged; `None` where there is none.
+    /// Returns the acknowledged part of the journal, or `None` if there is no file.
     pub fn written(&self) -> Option<Written> {
         self.file.clone().map(|file| Written { file, end: self.end, was_whole: self.damaged == 0 })
     }
 
-    /// Enters the tombstones that are there into the index; gives the bytes that became garbage by them. A tombstone that can't be
-    /// read is one lost: its needle is there again, and whoever opens the volume has to say so.
+    /// Opens the journal and applies its tombstones to `index`. Also returns the bytes that they deleted. An
+    /// unreadable tombstone makes its needle reappear, which the caller must report.
     pub fn open(
         shared: &Shared,
         paths: &VolumePaths,
@@ -64,12 +64,14 @@ impl Journal {
             tracing::error!(file = %path.display(), places = outcome.corrupt_count, "tombstones are damaged");
         }
         if let Some(offset) = outcome.torn {
-            // Not set aside: no content stands there. A last write that has rotted looks the same, and then its needles are there again.
+            // The tail holds no content, so it is not quarantined. A corrupt last batch looks the same, and
+            // its needles then reappear.
             shared.meters.torn_tails.increment(1);
             tracing::warn!(file = %path.display(), offset, "the last tombstones are not whole, and are cut off");
             file.set_len(outcome.end).at(path)?;
         }
-        // What can't be read, or is a later program's, can't be written once more either. The volume is read-only then.
+        // Corrupt records and those of a newer program cannot be rewritten. The volume becomes read-only
+        // instead.
         if outcome.corrupt_count == 0 {
             harden(file.as_ref(), seeds.of_journal(), outcome.synced.min(outcome.end), outcome.end)
                 .at(path)?;
@@ -77,7 +79,7 @@ impl Journal {
         Ok((Self { file: Some(file), end: outcome.end, damaged: outcome.corrupt_count }, outcome.garbage))
     }
 
-    /// Makes tombstones durable.
+    /// Appends tombstones and syncs them.
     fn append(&mut self, volume: &Volume, places: &Places) -> io::Result<()> {
         let path = &volume.paths.tombstones;
         let disk = volume.shared.disk.as_ref();
@@ -89,14 +91,14 @@ impl Journal {
             None => {
                 let file = disk.open(path, OpenMode::CreateNew)?;
                 self.file = Some(file.clone());
-                // Its name first: what is in a file that a crash takes away was never written. Syncs are final here, whatever the
-                // reason of a failure: it must not pass for a write that met a full disk.
+                // Sync the directory first, or a crash could lose the whole file. A failed sync is always
+                // final, so wrap the error to keep it from being taken for a full disk.
                 disk.sync_dir(&volume.paths.dir).map_err(io::Error::other)?;
                 file
             }
         };
         if let Err(error) = file.write_all_at(&draft.slices(), draft.start()) {
-            // Of tombstones that were refused none may be left.
+            // Remove any part of the failed tombstones.
             file.set_len(self.end).and_then(|()| file.sync_data()).map_err(io::Error::other)?;
             return Err(error);
         }
@@ -108,7 +110,7 @@ impl Journal {
     }
 }
 
-/// Takes the needles out of the index that the journal of these `seeds` names.
+/// Replays a journal, removing its needles from `index`. `seeds` are those of the data file.
 pub(super) fn replay(file: &dyn DiskFile, seeds: Seeds, index: &mut dyn Entries) -> io::Result<Outcome> {
     replay_all(file, Replay::new(seeds.of_journal(), 0, file.len()?, 0), index)
 }
@@ -124,10 +126,11 @@ fn replay_all(file: &dyn DiskFile, mut replay: Replay, index: &mut dyn Entries) 
 }
 
 impl Store {
-    /// Deletes needles durably; tells how many were there. Blocks.
+    /// Deletes needles durably and returns how many were found. Blocks.
     ///
     /// # Errors
-    /// `Broken`; `Refused`, `Io`: some may be deleted then; `Lost`: those that were found are deleted.
+    /// After `Refused` or `Io`, some needles may have been deleted. After `Lost`, all that were found are
+    /// deleted.
     pub fn delete(&self, id: VolumeId, names: Vec<(NeedleKey, Cookie)>) -> Result<usize, DeleteError> {
         let Some(volume) = self.volume(id) else {
             return Err(match self.broken.read().get(&id) {
@@ -136,21 +139,21 @@ impl Store {
             });
         };
         if volume.state.load().filling {
-            // Its sources would bring them back.
+            // The fill would copy them back from its sources.
             return Err(AppendError::Filling(id).into());
         }
         let (done, deleted) = mpsc::sync_channel(1);
         let mut names = names;
         if volume.state.load().sealed.is_none() {
-            // The appender looks at each record, and all appends wait for it: on a slow disk for seconds, if the reads of so
-            // many old needles were its own. What fails here fails there too.
+            // Warm the cache. The appender reads each record while all appends wait, which could take seconds
+            // on a slow disk. An error here will recur there.
             let _ = volume.to_delete(&names);
             match volume.queue.control(Control::Delete { names, done }) {
                 Ok(()) => {
                     volume.take_turn();
                     return deleted.recv().unwrap_or(Err(AppendError::Closing.into()));
                 }
-                // Sealed just now.
+                // The volume was just sealed.
                 Err(Control::Delete { names: back, .. }) => names = back,
                 Err(_) => return Err(AppendError::Closing.into()),
             }
@@ -160,7 +163,7 @@ impl Store {
             upkeep::checkpoint_now(&volume);
         }
         match deleted {
-            // Just now: the new file's journal takes them.
+            // The file was just replaced, so use the new file's journal.
             Err(_) if self.is_replaced(&volume) => self.delete(id, names),
             deleted => deleted,
         }
@@ -172,13 +175,13 @@ fn damaged() -> io::Error {
 }
 
 impl Volume {
-    /// Those of the names that are here, with their places.
+    /// Returns the slots of the named needles that exist here.
     pub(super) fn to_delete(&self, names: &[(NeedleKey, Cookie)]) -> Result<Places, DeleteError> {
         let mut places = Places::new();
         for (key, cookie) in names {
             let failed = |source| DeleteError::Io { volume: self.id, source };
             for slot in self.slots(*key, *cookie).map_err(failed)? {
-                // A record that does not say whose it is may be this one: to call the needle deleted would be a guess.
+                // A record with a corrupt header may be this needle, so the delete cannot report success.
                 let name = self.name_at(slot).and_then(|name| name.ok_or_else(damaged));
                 if name.map_err(failed)? == (*key, *cookie) {
                     places.push((*key, *cookie, slot));
@@ -190,10 +193,11 @@ impl Volume {
         Ok(places)
     }
 
-    /// Whether the journal has rotted since the volume was opened, by so many `looks` at the medium. Blocks.
+    /// Whether the journal has become corrupt since the volume was opened, confirmed by `looks` uncached
+    /// reads. Blocks.
     ///
     /// # Errors
-    /// Where it can't be opened: that says nothing of it.
+    /// Fails if the file cannot be opened, which does not imply corruption.
     pub(super) fn has_journal_rotted(&self, looks: usize) -> io::Result<bool> {
         let Some(Written { end, was_whole: true, .. }) = self.journal.lock().written() else {
             return Ok(false);
@@ -210,7 +214,7 @@ impl Volume {
         Ok(!(0..looks).any(is_whole))
     }
 
-    /// Once their tombstones are on disk.
+    /// Removes needles from the index. Call this after their tombstones are written.
     pub(super) fn forget(&self, places: &Places) {
         let _changing = self.changing();
         let mut content = self.content.write();
@@ -221,8 +225,8 @@ impl Volume {
         }
     }
 
-    /// What a delete has come to, the needles at `places` being gone. One that was not found may be among records that can't be
-    /// read, and be there again once they can.
+    /// Returns the result of a delete that removed the needles at `places`. In an incomplete volume, a needle
+    /// that was not found may be among the unreadable records and reappear later.
     pub(super) fn deleted(
         &self,
         names: &[(NeedleKey, Cookie)],

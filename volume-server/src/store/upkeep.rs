@@ -1,4 +1,5 @@
-//! What a volume's own short-lived threads do: zeroing ahead, checkpoints; and the end of a file at its seal.
+//! Per-volume maintenance: zero-filling ahead and checkpoints, which run on short-lived threads, and
+//! truncation after a seal.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use super::index::NeedleIndex;
 use super::volume::Volume;
 use crate::limits::{CHECKPOINT_PIECE_BYTES, CHECKPOINT_TAIL_FACTOR, ZERO_STEP_BYTES};
 
-/// Starts zeroing where too little is zeroed. For the appender alone.
+/// Starts zero-filling if too little is zeroed ahead. Only the appender may call this.
 pub(crate) fn zero_ahead_if_due(volume: &Arc<Volume>) {
     if volume.writable().is_err() || !volume.shared.space.has_room_for(ZERO_STEP_BYTES) {
         return;
@@ -40,17 +41,17 @@ fn zero(volume: &Volume, target: u64) {
         Ok(())
     });
     if let Err(error) = zeroed {
-        // It syncs the same file: after such an error nobody knows what of it is on disk.
+        // Zero-filling syncs the same file, so after an error its contents on disk are unknown.
         volume.fail(&format!("zeroing ahead failed: {error}"));
     }
 }
 
-/// Starts a checkpoint where the tail has become long.
+/// Starts a checkpoint if enough has been written since the last one.
 pub(crate) fn checkpoint_if_due(volume: &Arc<Volume>) {
     if !is_checkpoint_due(volume) || volume.checkpoint_due.swap(true, Ordering::AcqRel) {
         return;
     }
-    /// Over, however it ended: after a fault in one the next may be written.
+    /// Clears `checkpoint_due` even after a panic, so that later checkpoints can run.
     struct Over(Arc<Volume>);
     impl Drop for Over {
         fn drop(&mut self) {
@@ -68,8 +69,8 @@ pub(crate) fn checkpoint_if_due(volume: &Arc<Volume>) {
     }
 }
 
-/// Bytes of tail from which on a checkpoint is written. It holds all needles, so in a volume full of small ones it is long,
-/// and is written less often; but the tail must stay short enough to be replayed at the next start.
+/// The tail length at which a checkpoint is due. A checkpoint holds every needle, so a volume with many small
+/// needles writes it less often. The tail must still be short enough to replay at startup.
 fn tail_due(every: u64, needles: usize) -> u64 {
     let wanted = CHECKPOINT_TAIL_FACTOR * Checkpoint::len_of(needles);
     wanted.clamp(every, every.saturating_mul(CHECKPOINT_TAIL_FACTOR))
@@ -81,12 +82,12 @@ fn is_checkpoint_due(volume: &Volume) -> bool {
     let every = volume.shared.config.checkpoint_every_bytes;
     match &content.index {
         NeedleIndex::Memory(index) => tail >= tail_due(every, index.len()),
-        // Only what has changed is written.
+        // An on-disk index writes only its changes, so the threshold does not scale.
         rows => tail >= every || rows.is_long(false),
     }
 }
 
-/// Writes a checkpoint. A failure costs time at the next start, nothing else.
+/// Writes a checkpoint. A failure only makes the next startup slower.
 pub(crate) fn checkpoint_now(volume: &Volume) {
     let _one_at_a_time = volume.checkpointing.lock();
     if volume.retired.load(Ordering::Acquire) {
@@ -121,7 +122,8 @@ fn write_checkpoint(volume: &Volume, head: &Checkpoint) -> io::Result<()> {
         let mut counts = Vec::with_capacity(Index::SHARDS);
         let (mut at, mut piece) = (Checkpoint::HEAD_BYTES as u64, Vec::new());
         for shard in 0..Index::SHARDS {
-            // A lock for each: behind one for all of them an append would wait, and behind the append every reader.
+            // Lock once per shard. With one long lock, an append would wait for it and every reader would
+            // queue behind the append.
             let section = match &volume.content.read().index {
                 NeedleIndex::Memory(index) => head.section(index, shard),
                 NeedleIndex::Rows(_) => None,
@@ -141,7 +143,8 @@ fn write_checkpoint(volume: &Volume, head: &Checkpoint) -> io::Result<()> {
     })
 }
 
-/// A checkpoint vouches that all it covers is on disk. In durability sync it is before the index knows it.
+/// Makes everything that a checkpoint covers durable. With sync durability, records are already synced before
+/// they enter the index.
 pub(super) fn sync_covered(volume: &Volume) -> io::Result<()> {
     match volume.shared.config.durability {
         Durability::Sync => Ok(()),
@@ -152,7 +155,7 @@ pub(super) fn sync_covered(volume: &Volume) -> io::Result<()> {
     }
 }
 
-/// Makes the index of a sealed volume small, shard by shard, where it is in memory.
+/// Packs the in-memory index of a sealed volume, one shard at a time.
 pub(crate) fn pack(volume: &Volume) {
     for shard in 0..Index::SHARDS {
         match &mut volume.content.write().index {
@@ -162,7 +165,8 @@ pub(crate) fn pack(volume: &Volume) {
     }
 }
 
-/// Gives back the zeros behind the last record of a sealed volume. Left undone by a crash, the next start does it.
+/// Truncates the zeros after the last record of a sealed volume. If a crash prevents it, the next startup
+/// does it.
 pub(crate) fn truncate(volume: &Volume, end: u64) {
     match volume.data.set_len(end) {
         Ok(()) => {

@@ -1,4 +1,4 @@
-//! One volume of this server: what its appender, its readers and its upkeep share.
+//! The state of one open volume, shared by its appender, readers and maintenance threads.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,19 +29,19 @@ use super::tombstones::Journal;
 use super::zero::ZeroAhead;
 use crate::limits::{BLOCKING_READS_MAX, READ_PART_BYTES, READ_PARTS_SPARE};
 
-/// What all volumes of a store share.
+/// State shared by all volumes of a store.
 pub(crate) struct Shared {
     pub config: StoreConfig,
     pub disk: SharedDisk,
     pub clock: SharedClock,
     pub space: FreeSpace,
     pub looks: Looks,
-    /// Bounds the reads that wait for the disk.
+    /// Limits concurrent blocking reads.
     pub reads: Arc<Semaphore>,
-    /// For parts of long needles.
+    /// A buffer pool for parts of large needles.
     pub buffers: Buffers,
     pub meters: Meters,
-    /// Where the needles of indexes on disk stand.
+    /// The index database, if indexes are on disk.
     pub rows: Option<Arc<Rows>>,
 }
 
@@ -59,17 +59,17 @@ impl Shared {
     }
 }
 
-/// The needles, and how far the file is theirs.
+/// A volume's index and the extent of its records.
 pub(crate) struct Content {
     pub index: NeedleIndex,
-    /// All records below are in the index, and were acknowledged or recovered. The next record begins here.
+    /// The offset of the next record. All records below it are indexed, and were acknowledged or recovered.
     pub end: u64,
     /// Bytes of deleted needles.
     pub garbage: u64,
 }
 
 impl Content {
-    /// What compaction would leave, about.
+    /// The approximate size after compaction.
     pub fn live_bytes(&self) -> u64 {
         self.end.saturating_sub(self.garbage)
     }
@@ -83,93 +83,92 @@ pub(crate) struct Volume {
     pub seeds: Seeds,
     pub paths: VolumePaths,
     pub shared: Arc<Shared>,
-    /// For appends, their syncs, and reads.
+    /// The file handle for appends, their syncs, and reads.
     pub data: Arc<dyn DiskFile>,
-    /// The same file opened once more, for zeroing ahead and checkpoints. The kernel tells each opening of a write-back
-    /// error once: had they one in common, the zeroing's sync could swallow the error of an append.
+    /// A second handle on the same file, for zero-filling and checkpoints. The kernel reports a write-back
+    /// error once per open file description, so with a shared handle their sync could consume an append's
+    /// error.
     pub upkeep: Arc<dyn DiskFile>,
     pub content: RwLock<Content>,
     pub state: ArcSwap<State>,
     /// Held while the state file is replaced.
     pub state_change: Mutex<()>,
     pub queue: Queue,
-    /// Its appender, where that works in turn with everything else: in a simulation.
+    /// The appender, when it runs as a task in a simulation.
     pub turn: OnceLock<Weak<Mutex<Appender>>>,
-    /// Of a sealed volume.
+    /// The deletion journal, used once the volume is sealed.
     pub journal: Mutex<Journal>,
-    /// Held by the appender from its seal until it has cut the file: nobody may write to it anew before.
+    /// Held by the appender from the seal until it has truncated the file. The file must not be written to
+    /// again before then.
     pub sealing: Mutex<()>,
     pub zero: ZeroAhead,
-    /// Length that the newest checkpoint covers.
+    /// The file length that the latest checkpoint covers.
     pub checkpoint_at: AtomicU64,
-    /// A thread was started to write one.
+    /// A checkpoint thread has been started.
     pub checkpoint_due: AtomicBool,
-    /// Held while one is written.
+    /// Held while a checkpoint is written.
     pub checkpointing: Mutex<()>,
     pub reads: AtomicU64,
-    /// How far it was read through, and which of its needles are damaged. Changed under `state_change`, too.
+    /// Scrub progress and corrupt needles. Changes also require `state_change`.
     pub scrub: ArcSwap<Scrub>,
-    /// What a reader has met is being looked at.
+    /// A failed read is being checked against the disk.
     pub looking: AtomicBool,
-    /// Something of it was not what was written when it was opened, or its journal when that was read through.
+    /// Corruption was found when the volume was opened, or in its journal by a scrub.
     pub damaged: AtomicBool,
-    /// As in its superblock.
+    /// The creation time from the superblock.
     pub made_ms: u64,
-    /// Its files are another writing's, or gone: it is still read from, and changes nothing any more.
+    /// The files were replaced or deleted. This object still serves reads, but makes no more changes.
     pub retired: AtomicBool,
 }
 
-/// A volume as it is reported.
+/// A volume's status, as reported to the masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeInfo {
-    /// Which volume.
     pub id: VolumeId,
-    /// The highest epoch it has seen.
+    /// The highest epoch that the volume has seen.
     pub epoch: Epoch,
-    /// Which contents it takes.
     pub class: SizeClass,
-    /// Writable or sealed.
     pub state: VolumeState,
-    /// Why it takes no appends though it is not sealed.
+    /// Why the volume is read-only, apart from being sealed.
     pub read_only: Option<String>,
-    /// Bytes of superblock and records.
+    /// Bytes of the superblock and records.
     pub size_bytes: u64,
-    /// How many needles.
+    /// The number of live needles.
     pub needles: u64,
-    /// Bytes that compaction would give back.
+    /// Bytes that compaction would reclaim.
     pub garbage_bytes: u64,
-    /// This writing of it.
     pub incarnation: Incarnation,
-    /// Reads since the server started.
+    /// Reads since server startup.
     pub reads: u64,
-    /// It is being copied here.
+    /// The volume is being copied to this server.
     pub filling: bool,
-    /// It may have lost needles whose names it does not know.
+    /// The volume may have lost needles with unknown names.
     pub incomplete: bool,
-    /// Something of it is damaged, be it needles or what stands between them: it is to be written anew.
+    /// Needles or other records are corrupt, so the volume must be rewritten.
     pub damaged: bool,
-    /// How many needles are known to be damaged, and not deleted.
+    /// The number of live needles known to be corrupt.
     pub damaged_needles: u32,
-    /// Where the record of the first of them begins; 0 is the superblock.
+    /// The offset of the first corrupt needle. 0 means the superblock.
     pub first_damaged: Option<u64>,
-    /// It is being read through to see whether it is whole.
+    /// A scrub is in progress.
     pub scrubbing: bool,
-    /// When that last came to the end, in milliseconds since 1970; 0: never.
+    /// When the last scrub finished, in milliseconds since 1970, or 0 if never.
     pub scrubbed_ms: u64,
-    /// When its file was begun, in milliseconds since 1970; 0: not known.
+    /// When the file was created, in milliseconds since 1970, or 0 if unknown.
     pub made_ms: u64,
-    /// Order-free sum over the names of its needles, where it is sealed and whole: equal on replicas that hold the same.
+    /// An order-independent digest of the needle names, if the volume is sealed and not being filled.
+    /// Replicas with the same needles have equal digests.
     pub names: Option<u64>,
-    /// The replica because of which appends are not acknowledged here any more.
+    /// The replica whose failure has stopped appends here.
     pub failed_replica: Option<NodeId>,
-    /// What keeps it from being filled, or what a fill that has ended could not get.
+    /// Why a fill is failing, or which needles a finished fill could not get.
     pub fill_problem: Option<String>,
-    /// How often in a row this server itself failed to fill it.
+    /// Consecutive fill failures caused by this server.
     pub fill_failures: u32,
 }
 
 impl Volume {
-    /// Queues needles; the answers come in their order once they are on disk.
+    /// Queues needles for the appender. The results arrive in the same order once the batch is written.
     pub fn submit(&self, needles: Vec<NewNeedle>) -> Result<oneshot::Receiver<Answers>, AppendError> {
         self.writable()?;
         let (reply, answers) = oneshot::channel();
@@ -177,15 +176,16 @@ impl Volume {
         Ok(answers)
     }
 
-    /// In a simulation what waits is done when this returns. Elsewhere the appender's thread is at it.
+    /// In a simulation, runs the appender's queued work before returning. Otherwise does nothing, because the
+    /// appender has its own thread.
     pub fn take_turn(&self) {
         if let Some(appender) = self.turn.get().and_then(Weak::upgrade) {
-            // Whether it goes on is for whoever calls it next.
+            // The appender's task decides whether to exit on its next turn.
             let _ = appender.lock().turn();
         }
     }
 
-    /// Whether it takes appends at all.
+    /// Checks that the volume accepts appends.
     pub fn writable(&self) -> Result<(), AppendError> {
         if self.state.load().sealed.is_some() {
             return Err(AppendError::Sealed(self.id));
@@ -196,24 +196,25 @@ impl Volume {
         }
     }
 
-    /// Why nothing that its index would have to learn is taken. This process's trouble, and none of the volume's: it is not
-    /// reported as one.
+    /// Why the index database cannot accept changes. This is a fault of the process, so it is not reported as
+    /// a fault of the volume.
     pub(super) fn index_failure(&self) -> Option<String> {
         self.shared.rows.as_ref().and_then(|rows| rows.failure()).map(str::to_owned)
     }
 
-    /// Whether something of it is to be brought from another copy, or written anew.
+    /// Whether the volume has corruption that needs another replica or a rewrite.
     pub fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed) || !self.scrub.load().damaged.is_empty()
     }
 
-    /// Why it would take none if it was not sealed. One with a damaged needle is to be sealed, for only then it is mended.
+    /// Why the volume is read-only, apart from being sealed. A corrupt needle counts, so that the volume gets
+    /// sealed and can then be repaired.
     fn unfit(&self) -> Option<String> {
         let state = self.state.load();
         state.read_only.clone().or_else(|| if state.sealed.is_none() { self.damage() } else { None })
     }
 
-    /// Persists a changed state, then makes it known. Blocks.
+    /// Persists a state change, then makes it visible. Blocks.
     pub fn change_state(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
         let _one_at_a_time = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
@@ -230,7 +231,8 @@ impl Volume {
         Ok(())
     }
 
-    /// From now on a needle that is not known may be one that was lost. Known at once, whether it can be persisted or not.
+    /// Marks the volume incomplete: an unknown needle may have been lost. This takes effect even if it cannot
+    /// be persisted.
     pub fn mark_incomplete(&self) -> io::Result<()> {
         let _one_at_a_time = self.state_change.lock();
         if self.state.load().incomplete || self.retired.load(Ordering::Acquire) {
@@ -241,7 +243,8 @@ impl Volume {
         atomic_publish(self.shared.disk.as_ref(), &self.paths.state, &next.encode())
     }
 
-    /// After a write or sync has failed: no appends until it is rebuilt. The first reason stands.
+    /// Makes the volume read-only until it is rebuilt, after a failed write or sync. The first reason is
+    /// kept.
     pub fn fail(&self, reason: &str) {
         let _one_at_a_time = self.state_change.lock();
         let mut next = State::clone(&self.state.load());
@@ -249,7 +252,8 @@ impl Volume {
             return;
         }
         next.read_only = Some(reason.to_owned());
-        // Known first, persisted if the disk still can: this process must refuse from now on in any case.
+        // Update memory first, because this process must reject appends even if the disk can no longer
+        // persist the state.
         self.state.store(Arc::new(next.clone()));
         self.shared.meters.failed_volumes.increment(1);
         tracing::error!(volume = %self.id, reason, "the volume is read-only from now on");
@@ -258,7 +262,6 @@ impl Volume {
         }
     }
 
-    /// As it is reported.
     pub fn info(&self) -> VolumeInfo {
         let state = self.state.load();
         let scrub = self.scrub.load();

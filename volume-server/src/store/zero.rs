@@ -1,7 +1,9 @@
-//! Space zeroed ahead of the appender, in the background: a sync into it needs no journal.
+//! Zero-fills space ahead of the appender in the background, so that an append's sync needs no file system
+//! journal commit.
 //!
-//! The zeroing thread and the appender never write the same bytes: the thread announces each step, and an append that
-//! would reach into what is not zeroed yet waits for the step, or, when none is under way, moves the border.
+//! The zero-filling thread and the appender never write the same bytes. The thread publishes the boundary
+//! after each step. An append that would cross it waits for the step, or moves the boundary itself if no
+//! thread is running.
 
 use hay_common::disk::is_full;
 use parking_lot::{Condvar, Mutex};
@@ -10,20 +12,20 @@ use crate::limits::{ZERO_AHEAD_BYTES_FIRST, ZERO_STEP_BYTES};
 
 #[derive(Debug, Default)]
 struct Border {
-    /// From the last record to here there are zeros, on disk.
+    /// The file holds durable zeros from the last record up to this offset.
     to: u64,
-    /// A thread is at work beyond `to`.
+    /// A thread is zero-filling beyond `to`.
     running: bool,
-    /// The thread shall end.
+    /// Asks the thread to exit.
     stop: bool,
 }
 
-/// How far a volume is zeroed.
+/// The zero-filled extent of a volume.
 #[derive(Debug)]
 pub(crate) struct ZeroAhead {
     border: Mutex<Border>,
     moved: Condvar,
-    /// How far ahead at most; 0 for volumes that grow.
+    /// The maximum distance to zero-fill ahead. 0 disables zero-filling.
     ahead: u64,
 }
 
@@ -33,7 +35,7 @@ impl ZeroAhead {
         Self { border: Mutex::new(border), moved: Condvar::new(), ahead }
     }
 
-    /// Before a write up to `end`: afterwards no zeros will be written below `end`.
+    /// Call before writing up to `end`. After it returns, no zeros will be written below `end`.
     pub fn reach(&self, end: u64) {
         if self.ahead == 0 {
             return;
@@ -45,18 +47,18 @@ impl ZeroAhead {
         border.to = border.to.max(end);
     }
 
-    /// Where zeros end.
+    /// The end of the zero-filled space.
     pub fn zeroed_to(&self) -> u64 {
         self.border.lock().to
     }
 
-    /// After a write up to `end`: whether a thread shall go and zero, and up to where. The caller must start one that
-    /// runs [`ZeroAhead::run`].
+    /// Call after writing up to `end`. Returns the offset to zero-fill to, if more is needed. The caller must
+    /// then start a thread that calls [`ZeroAhead::run`].
     pub fn due(&self, end: u64, file_max: u64) -> Option<u64> {
         let ahead = self.ahead.min(end.max(ZERO_AHEAD_BYTES_FIRST));
         let target = end.saturating_add(ahead).min(file_max);
         let mut border = self.border.lock();
-        // From half on, so that steps are many at a time.
+        // Start only when half is used up, so that each run covers many steps.
         let is_low = border.to < end.saturating_add(ahead / 2).min(file_max);
         if self.ahead == 0 || border.running || border.stop || !is_low {
             return None;
@@ -65,13 +67,13 @@ impl ZeroAhead {
         Some(target)
     }
 
-    /// Zeros up to `target` in steps: an appender that has caught up waits for one, and not for all.
+    /// Zero-fills up to `target` in steps, so that an appender that catches up waits for only one step.
     pub fn run(
         &self,
         target: u64,
         mut step: impl FnMut(u64, u64) -> std::io::Result<()>,
     ) -> std::io::Result<()> {
-        // However this ends, an appender that waits goes on.
+        // Wake a waiting appender however this ends.
         let _ends = Ends(self);
         loop {
             let from = {
@@ -84,7 +86,7 @@ impl ZeroAhead {
             let to = target.min(from + ZERO_STEP_BYTES.max(self.ahead / 4));
             match step(from, to) {
                 Ok(()) => {}
-                // What of it was written are zeros beyond the border: harmless.
+                // A partial step only leaves harmless zeros beyond the boundary.
                 Err(e) if is_full(&e) => return Ok(()),
                 Err(e) => return Err(e),
             }
@@ -93,7 +95,7 @@ impl ZeroAhead {
         }
     }
 
-    /// Runs `cut`, which takes the file back to `end`, while nothing is zeroed.
+    /// Runs `cut`, which truncates the file to `end`, while no zero-filling is running.
     pub fn cut_to(&self, end: u64, cut: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<()> {
         let mut border = self.border.lock();
         while border.running {
@@ -104,12 +106,12 @@ impl ZeroAhead {
         Ok(())
     }
 
-    /// After [`ZeroAhead::due`] has said yes and no thread could be started.
+    /// Call if [`ZeroAhead::due`] returned a target but no thread could be started.
     pub fn abandon(&self) {
         drop(Ends(self));
     }
 
-    /// Ends the zeroing for good and waits for it.
+    /// Stops zero-filling permanently and waits for the thread.
     pub fn stop(&self) {
         let mut border = self.border.lock();
         border.stop = true;

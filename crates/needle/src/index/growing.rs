@@ -1,41 +1,40 @@
-//! A shard that takes needles: sorted lists of 9 bytes an entry, with little room to spare.
+//! An index shard that accepts inserts: sorted lists of 9-byte entries, with little spare capacity.
 //!
-//! An insert moves what follows it: in a list of some hundred entries that is a copy within the processor's first cache. When a list
-//! has become long, each is split in two; the hash's next bit says which of them an entry is in.
+//! An insert shifts the later entries. With a few hundred entries per list, that copy stays within the L1
+//! cache. When one list becomes too long, every list is split in two by the next bit of the hash.
 //!
-//! Lists stand in blocks that all have the same size. All lists of a volume grow at the same pace: moved to larger and larger places they
-//! would leave holes that none of them fits into, a sixth of what they take.
+//! Lists are stored in fixed-size blocks. All lists of a volume grow at the same rate, so reallocating them
+//! would leave holes too small for any list and waste about a sixth of their size.
 
 use std::mem;
 
 use smallvec::SmallVec;
 
-/// A needle: rest of the hash (4 bytes), class of its length (1), offset / 8 (4), all big endian, so that their order is that
-/// of the bytes. Checkpoints hold the same.
+/// The entry for one needle: rest of the hash (4 bytes), length class (1) and offset / 8 (4). Fields are big
+/// endian, so entries sort bytewise. Checkpoints use the same encoding.
 pub(crate) type Entry = [u8; ENTRY_BYTES];
-/// Bytes of an entry.
 pub(crate) const ENTRY_BYTES: usize = 9;
 
-/// Entries of a block. With the 8 bytes that the allocator keeps in front of it, a multiple of the 16 that it deals in.
+/// Entries per block. With the allocator's 8-byte header, a block is a multiple of its 16-byte granularity.
 const BLOCK: usize = 40;
-/// Blocks of a list that is still to grow.
+/// Blocks per list before it is split.
 const BLOCKS: usize = 13;
-/// From this length on lists are split …
+/// The length at which lists are split.
 const LIST_MAX: usize = BLOCKS * BLOCK;
-/// … into so many at most: enough for the smallest needles that fill a volume.
+/// Maximum lists per shard. Enough for a volume full of the smallest needles.
 const LISTS_MAX: usize = 8192;
-/// An entry is seldom further from where it should be in its list.
+/// An entry is rarely further than this from its interpolated position in the list.
 const NEAR: usize = 16;
 
-/// A power of two of lists, or none yet.
+/// The number of lists is zero or a power of two.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Growing(Vec<List>);
 
-/// Entries in their order.
+/// A sorted list of entries.
 #[derive(Debug, Clone, Default)]
 struct List {
     len: usize,
-    /// All but the last are full.
+    /// All blocks but the last are full.
     blocks: SmallVec<[Box<[Entry; BLOCK]>; BLOCKS]>,
 }
 
@@ -45,23 +44,23 @@ pub(crate) fn entry(rest: u32, class: u8, unit: u32) -> Entry {
     [a, b, c, d, class, e, f, g, h]
 }
 
-/// The hash's rest.
+/// Returns the 32 hash bits that follow the shard number.
 pub(crate) fn rest_of([a, b, c, d, ..]: &Entry) -> u32 {
     u32::from_be_bytes([*a, *b, *c, *d])
 }
 
-/// Class and offset / 8.
+/// Returns the length class and offset / 8.
 pub(crate) fn place_of([_, _, _, _, class, e, f, g, h]: &Entry) -> (u8, u32) {
     (*class, u32::from_be_bytes([*e, *f, *g, *h]))
 }
 
-/// Which of `lists`, a power of two.
+/// Returns the list that holds `rest`. `lists` is a power of two.
 fn list_of(rest: u32, lists: usize) -> usize {
     ((u64::from(rest) * lists as u64) >> u32::BITS) as usize
 }
 
 impl List {
-    /// Of entries in their order.
+    /// Builds a list from sorted entries.
     fn of(entries: &[Entry]) -> Self {
         let blocks = entries.chunks(BLOCK).map(|some| {
             let mut block = Box::new([Entry::default(); BLOCK]);
@@ -111,12 +110,13 @@ impl List {
         self.blocks.truncate(len.div_ceil(BLOCK));
     }
 
-    /// How many entries at its front are before what is looked for, whose hash is `rest`. There are `lists` of them.
+    /// Returns the number of leading entries that satisfy `is_before`. `rest` is the hash being sought, and
+    /// `lists` is the number of lists in the shard.
     ///
-    /// As [`slice::partition_point`], for hashes that are spread evenly: it begins where the place should be. A search that begins in the
-    /// middle meets six entries that are in no cache, one after the other.
+    /// Like [`slice::partition_point`], but starts at the position interpolated from the uniformly
+    /// distributed hash. A plain binary search would take six cache misses in sequence.
     fn place(&self, lists: usize, rest: u32, is_before: impl Fn(&Entry) -> bool) -> usize {
-        // How far on the hash is among those that belong into this list.
+        // The relative position of the hash within this list's range.
         let share = u64::from(rest.wrapping_mul(lists as u32));
         let near = ((share * self.len as u64) >> u32::BITS) as usize;
         let counts = |at: usize| self.get(at).is_some_and(&is_before);
@@ -136,7 +136,7 @@ impl List {
 }
 
 impl Growing {
-    /// Of entries in their order.
+    /// Builds a shard from sorted entries.
     pub fn of(entries: &[Entry]) -> Self {
         let count = entries.len().div_ceil(LIST_MAX).next_power_of_two().min(LISTS_MAX);
         let mut left = entries;
@@ -153,18 +153,18 @@ impl Growing {
         self.0.iter().map(|list| list.len).sum()
     }
 
-    /// Bytes on the heap, with what is reserved for further entries.
+    /// Heap bytes, including spare capacity.
     pub fn heap_bytes(&self) -> usize {
         let blocks = self.0.iter().map(|list| list.blocks.len()).sum::<usize>();
         blocks * size_of::<[Entry; BLOCK]>() + self.0.capacity() * size_of::<List>()
     }
 
-    /// In their order.
+    /// Iterates in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = Entry> + '_ {
         self.0.iter().flat_map(List::iter).copied()
     }
 
-    /// False where it is there.
+    /// Returns false if the entry already exists.
     pub fn insert(&mut self, rest: u32, class: u8, unit: u32) -> bool {
         if self.0.is_empty() {
             *self = Self::of(&[]);
@@ -180,7 +180,7 @@ impl Growing {
         true
     }
 
-    /// Class and offset / 8 of all that share this rest of a hash.
+    /// Returns the length class and offset / 8 of every entry with this hash.
     pub fn find(&self, rest: u32) -> impl Iterator<Item = (u8, u32)> + '_ {
         let lists = self.0.len();
         let list = self.0.get(list_of(rest, lists));
@@ -189,7 +189,7 @@ impl Growing {
         further.take_while(move |entry| rest_of(entry) == rest).map(place_of)
     }
 
-    /// Gives the class of what is taken out.
+    /// Returns the length class of the removed entry.
     pub fn remove(&mut self, rest: u32, unit: u32) -> Option<u8> {
         let (class, _) = self.find(rest).find(|(_, at)| *at == unit)?;
         let (lists, old) = (self.0.len(), entry(rest, class, unit));
@@ -198,7 +198,7 @@ impl Growing {
         Some(class)
     }
 
-    /// Splits all lists if that of `rest` is long: the others are about as long.
+    /// Splits all lists if the list for `rest` is too long, since the others have about the same length.
     fn split_if_long(&mut self, rest: u32) {
         let count = self.0.len();
         let is_long = self.0.get(list_of(rest, count)).is_some_and(|list| list.len >= LIST_MAX);
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_place_is_found_however_unevenly_hashes_fall() {
-        // All of them few, many or the same, at either end or everywhere.
+        // Hashes clustered at either end, spread over the whole range, or all equal.
         for (first, step) in [(0, 1), (u32::MAX - 600, 1), (0, 8_000_000), (u32::MAX / 3, 0)] {
             for len in [0, 1, 2, 17, 500] {
                 let entries: Vec<_> = (0..len).map(|n| entry(first + n * step, 3, 600 + n)).collect();
@@ -248,7 +248,7 @@ mod tests {
         let random = SeededRandom::shared(1);
         let draw = |below: usize| (random.u64() % below as u64) as usize;
         let (mut list, mut expected) = (List::default(), Vec::new());
-        // It grows beyond the blocks that have a place in it, and shrinks to nothing.
+        // Grow the list beyond its inline block capacity, then shrink it until nearly empty.
         for (steps, shrinks) in [(1_500, 1), (6_000, 9)] {
             for n in 0..steps {
                 if draw(10) >= shrinks {

@@ -1,14 +1,13 @@
-//! How much to read for a needle, in one byte: lengths in classes of an eighth of an octave, and the longest that was seen
-//! in each, so that a volume of equal needles is read exactly.
+//! Length classes, which encode in one byte how much to read for a needle. There are eight classes per power
+//! of two. The longest length seen in each class is recorded, so equal-sized needles are read exactly.
 
 use hay_common::limits::NEEDLE_BYTES_MAX;
 
-/// How many classes there are.
 pub(crate) const CLASSES: usize = 176;
 
 const _: () = assert!(Lengths::class(NEEDLE_BYTES_MAX as u32) < CLASSES as u8);
 
-/// The longest data of each class.
+/// The longest data length seen in each class.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Lengths(pub [u32; CLASSES]);
 
@@ -19,7 +18,8 @@ impl Default for Lengths {
 }
 
 impl Lengths {
-    /// Three bits behind the leading one; what is shorter than 16 has a class of its own.
+    /// Derives the class from the highest set bit and the three bits below it. Each length below 16 has its
+    /// own class.
     pub const fn class(length: u32) -> u8 {
         if length < 8 {
             return length as u8;
@@ -38,13 +38,13 @@ impl Lengths {
         self.0.get(usize::from(class)).copied().unwrap_or(NEEDLE_BYTES_MAX as u32)
     }
 
-    /// Whether each is one of its class. How much memory a read takes follows from them.
+    /// Whether each recorded length belongs to its class. These lengths determine the size of read buffers.
     pub fn are_possible(&self) -> bool {
         let mut classes = (0u8..).zip(self.0);
         classes.all(|(class, longest)| longest == 0 || Self::class(longest) == class)
     }
 
-    /// Of two neighbouring classes as one.
+    /// The longest length in a pair of adjacent classes. `half` is the class divided by two.
     pub fn max_of_two(&self, half: u8) -> u32 {
         self.max(half * 2).max(self.max(half * 2 + 1))
     }

@@ -1,11 +1,12 @@
-//! Where the needles of one volume are, in memory, without their names.
+//! The in-memory needle index of one volume. It does not store needle names.
 //!
-//! A hash of the name leads to the offset and a bound of the length; whoever reads compares key and cookie in the record
-//! that the one read returns. 40 bits of hash are kept while the volume grows (9 bytes a needle), 13 beyond their order once it
-//! is sealed (6.7 bytes): of the names that are not there, fewer than one in a thousand leads to a record.
+//! A hash of the name maps to an offset and an upper bound on the length. The reader fetches the record with
+//! one read and compares its key and cookie. A writable volume keeps 40 hash bits (9 bytes per needle). A
+//! sealed one keeps 13 bits beyond those implied by the bucket (6.7 bytes). Fewer than one in 1,000 lookups
+//! of an absent name cause a read.
 //!
-//! There are 256 shards by the hash's first byte, so that growing one, packing one, or copying one for a checkpoint holds
-//! nobody up for long.
+//! The first byte of the hash selects one of 256 shards, so growing, packing or checkpointing a shard blocks
+//! other operations only briefly.
 
 mod changes;
 mod growing;
@@ -28,36 +29,35 @@ pub(crate) use lengths::{CLASSES, Lengths};
 use packed::Packed;
 pub use totals::Totals;
 
-/// Where a needle may be.
+/// A possible location of a needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
-    /// Of its record, a multiple of 8, below 32 GiB.
+    /// Offset of the record: a multiple of 8, below 32 GiB.
     pub offset: u64,
-    /// Bytes of its data at most: no needle of about this length was longer.
+    /// Upper bound on the data length: the longest length seen in the needle's class.
     pub length_max: u32,
 }
 
-/// Records that may be the one that is looked for, in the order of the file. Nearly always none or one.
+/// The records that match a name hash, in file order. There is almost never more than one.
 #[derive(Debug, Clone, Default)]
 pub struct Candidates {
-    /// `None` only where there are no more.
+    /// `None` only if `more` is empty too.
     next: Option<Slot>,
     more: vec::IntoIter<Slot>,
 }
 
 impl Candidates {
-    /// Slots in the order of the file.
+    /// `slots` must be in file order.
     fn of(slots: Vec<Slot>) -> Self {
         let mut more = slots.into_iter();
         Self { next: more.next(), more }
     }
 
-    /// The next one.
     pub fn peek(&self) -> Option<Slot> {
         self.next
     }
 
-    /// Bytes of the longest needle's data at most.
+    /// Upper bound on the data length of the remaining candidates.
     pub fn length_max(&self) -> Option<u32> {
         self.next.iter().chain(self.more.as_slice()).map(|slot| slot.length_max).max()
     }
@@ -75,12 +75,12 @@ impl Iterator for Candidates {
     }
 }
 
-/// Places of needles that only one of two indexes has there.
+/// Offsets of the needles that are in only one of two indexes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Differences {
-    /// Only the one that was asked.
+    /// Only in `self`.
     pub only_here: Vec<u64>,
-    /// Only the other.
+    /// Only in `other`.
     pub only_there: Vec<u64>,
 }
 
@@ -90,15 +90,15 @@ enum Shard {
     Packed(Packed),
 }
 
-/// Whatever a replay enters needles into.
+/// An index that a replay can update.
 pub trait Entries {
-    /// As [`Index::insert`].
+    /// Like [`Index::insert`].
     fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool;
-    /// As [`Index::remove`].
+    /// Like [`Index::remove`].
     fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot>;
 }
 
-/// The needles of one volume.
+/// The in-memory index of one volume's live needles.
 #[derive(Debug, Clone)]
 pub struct Index {
     shards: Vec<Shard>,
@@ -123,16 +123,14 @@ impl Entries for Index {
 }
 
 impl Index {
-    /// How many shards there are.
     pub const SHARDS: usize = 256;
 
-    /// An empty one.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes a needle in. False, and no change, where the offset is not one of a record, where it is in already, or where its
-    /// shard is packed.
+    /// Inserts a needle. Returns false and changes nothing if the offset is invalid, the entry already exists
+    /// or its shard is packed.
     pub fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
         let Some(unit) = unit_of(offset) else { return false };
         let class = Lengths::class(length);
@@ -144,8 +142,8 @@ impl Index {
         true
     }
 
-    /// Where a needle of that name may be. Two that have one name, as a crash may leave them, come in the order in which they
-    /// were written.
+    /// Returns the possible locations of a needle. A crash can leave two needles with the same name; they are
+    /// returned in the order written.
     pub fn candidates(&self, name: NameHash) -> Candidates {
         let (mut next, mut more) = (None, Vec::new());
         let mut found = |unit: u32, length_max: u32| {
@@ -171,7 +169,7 @@ impl Index {
         Candidates::of(more)
     }
 
-    /// Takes out the needle at `offset`, which has that name.
+    /// Removes the needle with this name hash at `offset`.
     pub fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot> {
         let unit = unit_of(offset)?;
         let length_max = match self.shards.get_mut(usize::from(name.shard))? {
@@ -182,12 +180,13 @@ impl Index {
         Some(Slot { offset, length_max })
     }
 
-    /// Whether the record at `offset`, whose needle has that name, is in.
+    /// Whether the index has an entry with this name hash at `offset`.
     pub fn holds(&self, name: NameHash, offset: u64) -> bool {
         self.candidates(name).any(|slot| slot.offset == offset)
     }
 
-    /// Makes one shard as small as it gets; it takes no more needles from then on. False where it is packed, or can't be.
+    /// Converts one shard to its compact form, which rejects inserts. Returns false if it is already packed
+    /// or cannot be packed.
     pub fn pack(&mut self, shard: usize) -> bool {
         let Some(place) = self.shards.get_mut(shard) else { return false };
         let Shard::Growing(growing) = place else { return false };
@@ -196,22 +195,22 @@ impl Index {
         true
     }
 
-    /// Order-free sums over the names that each shard holds: equal on replicas that hold the same.
+    /// An order-independent digest of the names in each shard. Replicas with the same needles have equal
+    /// digests.
     pub fn digests(&self) -> &[u64] {
         self.totals.digests()
     }
 
-    /// The same over all names, in one number.
+    /// An order-independent digest of all names.
     pub fn digest(&self) -> u64 {
         self.totals.digest()
     }
 
-    /// Both, and what else is known of all together.
     pub fn totals(&self) -> &Totals {
         &self.totals
     }
 
-    /// Tells where each record begins that one shard leads to, in no order.
+    /// Calls `tell` with the offset of each needle in one shard, in no particular order.
     pub fn each_place(&self, shard: usize, tell: &mut dyn FnMut(u64)) {
         match self.shards.get(shard) {
             Some(Shard::Growing(growing)) => {
@@ -222,17 +221,16 @@ impl Index {
         }
     }
 
-    /// How many needles.
+    /// The number of needles.
     pub fn len(&self) -> usize {
         self.totals.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.totals.is_empty()
     }
 
-    /// Bytes of memory by layout. What the allocator adds is not in it.
+    /// Memory use, excluding allocator overhead.
     pub fn memory_bytes(&self) -> usize {
         let heap = |shard: &Shard| match shard {
             Shard::Growing(growing) => growing.heap_bytes(),
@@ -242,8 +240,8 @@ impl Index {
         own + self.shards.iter().map(heap).sum::<usize>()
     }
 
-    /// What one shard says otherwise than that of `other`, an index of the same volume; neither is packed. To check a
-    /// checkpoint by: a needle whose length has another class is in both lists.
+    /// Compares one shard with the same shard of `other`, to verify a checkpoint. Both indexes must be
+    /// unpacked and belong to the same volume. A needle whose length class differs appears in both lists.
     pub fn differences(&self, other: &Self, shard: usize) -> Differences {
         let mut differences = Differences::default();
         let mut own = self.entries(shard).into_iter().flatten().peekable();
@@ -256,7 +254,7 @@ impl Index {
                 (None, Some(_)) => Ordering::Greater,
                 (None, None) => return differences,
             };
-            // Both stand in their order: the lesser one has no equal on the other side.
+            // Both sides are sorted, so the smaller entry has no match on the other side.
             if order.is_le() {
                 let entry = own.next().filter(|_| order.is_lt());
                 differences.only_here.extend(entry.map(place));
@@ -268,12 +266,12 @@ impl Index {
         }
     }
 
-    /// Whether this index has enough read for every needle that `other` has seen.
+    /// Whether this index's length bounds are at least those of `other` in every class.
     pub fn bounds_lengths_of(&self, other: &Self) -> bool {
         self.totals.lengths.0.iter().zip(&other.totals.lengths.0).all(|(own, others)| own >= others)
     }
 
-    /// The entries of one shard in their order; `None` where it is packed.
+    /// Returns the sorted entries of one shard, or `None` if it is packed.
     pub(crate) fn entries(&self, shard: usize) -> Option<impl Iterator<Item = Entry> + '_> {
         match self.shards.get(shard)? {
             Shard::Growing(growing) => Some(growing.iter()),
@@ -281,12 +279,12 @@ impl Index {
         }
     }
 
-    /// Of a checkpoint that is read.
+    /// Creates an empty index with the length bounds read from a checkpoint.
     pub(crate) fn with_lengths(lengths: Lengths) -> Self {
         Self { totals: Totals { lengths, ..Totals::default() }, ..Self::default() }
     }
 
-    /// Takes in a whole shard, whose entries stand in their order. False where they do not, or it is not empty.
+    /// Loads a whole shard. Returns false if the entries are not sorted or the shard is not empty.
     pub(crate) fn load(&mut self, shard: usize, entries: &[Entry]) -> bool {
         let (Some(Shard::Growing(place)), Some(digest)) =
             (self.shards.get_mut(shard), self.totals.digests.get_mut(shard))
@@ -306,7 +304,7 @@ impl Index {
     }
 }
 
-/// In units of 8 bytes; `None` where no record can begin.
+/// Converts an offset to units of 8 bytes. Returns `None` if no record can begin there.
 fn unit_of(offset: u64) -> Option<u32> {
     let fits = offset.is_multiple_of(ALIGN_BYTES as u64)
         && (SUPERBLOCK_BYTES as u64..VOLUME_BYTES_MAX).contains(&offset);

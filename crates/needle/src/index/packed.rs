@@ -1,10 +1,11 @@
-//! A shard of a sealed volume: 52 bits an entry in buckets of about six, and for each bucket where it ends.
+//! The compact index shard of a sealed volume: 52-bit entries in buckets of about six, plus the end position
+//! of each bucket.
 //!
 //! ```text
-//! entry:  | tag: 13 bits of the hash within its bucket | half a class: 7 | offset / 8: 32 |
+//! entry:  | tag: 13 bits of the hash within its bucket | length class / 2: 7 | offset / 8: 32 |
 //! ```
 //!
-//! A name that is not there meets about six entries, and the tag of one of them with a probability of 6 / 2^13 = 0.07 %.
+//! A lookup of an absent name compares about six tags, so the false positive rate is 6 / 2^13 = 0.07%.
 
 use std::hint::black_box;
 
@@ -13,36 +14,35 @@ use super::growing::{Entry, place_of, rest_of};
 const ENTRY_BITS: usize = 52;
 const ENTRY_MASK: u64 = (1 << ENTRY_BITS) - 1;
 const TAG_BITS: u32 = 13;
-/// Entries of a bucket on average.
+/// Average number of entries per bucket.
 const BUCKET: usize = 6;
-/// Buckets of a group: they have a hundred entries together, and never more than a byte can count.
+/// Buckets per group. A group has about 100 entries, and never more than 255.
 const GROUP: usize = 16;
 
-/// Buckets whose entries are found by one look into memory.
+/// The bounds of several buckets, small enough to fetch with one memory access.
 #[derive(Debug, Clone, Copy, Default)]
 struct Group {
-    /// Entries in front of it.
+    /// The number of entries in earlier groups.
     before: u32,
-    /// … and from there to the end of each bucket.
+    /// The end of each bucket, relative to `before`.
     ends: [u8; GROUP],
 }
 
-/// One packed shard.
 #[derive(Debug, Clone)]
 pub(super) struct Packed {
-    /// Little endian, back to back, with room behind the last for a read of 8 bytes.
+    /// Bit-packed, little endian, and padded so that the last entry can be loaded with an 8-byte read.
     entries: Box<[u8]>,
     groups: Box<[Group]>,
     buckets: usize,
 }
 
-/// An entry by its fields.
+/// Encodes an entry.
 fn word(tag: u32, half_class: u8, unit: u32) -> u64 {
     u64::from(tag) << 39 | u64::from(half_class & 0x7f) << 32 | u64::from(unit)
 }
 
 impl Packed {
-    /// Of `len` entries in their order. `None` where hashes fall so unevenly that a group has too many.
+    /// Packs `len` sorted entries. Returns `None` if the hashes are so skewed that a group overflows.
     pub fn of(len: usize, entries: impl Iterator<Item = Entry>) -> Option<Self> {
         let buckets = len.div_ceil(BUCKET).max(1);
         let mut packed = Self {
@@ -70,12 +70,12 @@ impl Packed {
         Some(packed)
     }
 
-    /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
         self.entries.len() + size_of_val(&*self.groups)
     }
 
-    /// Bucket and tag. Both grow with the hash, so entries in its order fill the buckets one after the other.
+    /// Returns the bucket and tag. The mapping preserves hash order, so sorted entries fill the buckets in
+    /// sequence.
     fn place(&self, rest: u32) -> (usize, u32) {
         let place = u64::from(rest) * self.buckets as u64;
         ((place >> 32) as usize, place as u32 >> (u32::BITS - TAG_BITS))
@@ -103,18 +103,20 @@ impl Packed {
         let Some(group) = self.groups.get(bucket / GROUP) else { return 0..0 };
         let end = |bucket: usize| group.ends.get(bucket).map_or(0, |end| usize::from(*end));
         let (before, bucket) = (group.before as usize, bucket % GROUP);
-        // In front of the first there is none.
+        // For the first bucket the index wraps around, and `end` returns 0.
         before + end(bucket.wrapping_sub(1))..before + end(bucket)
     }
 
-    /// Has the memory around a bucket's entries fetched while the counts are, which say where they are exactly: neither is in a cache,
-    /// and one after the other they take as long as half a system call. What is read here is waited for by nobody.
+    /// Prefetches the bucket's estimated position while its exact bounds are loaded. Both loads miss the
+    /// cache, and in sequence they would cost half as much as a system call. Nothing depends on the value
+    /// read here.
     fn touch(&self, bucket: usize) {
         let near = bucket * BUCKET * ENTRY_BITS / 8;
         black_box(self.entries.get(near).copied());
     }
 
-    /// Number, half a class and offset / 8 of all that may have this rest of a hash. What was taken out has offset 0.
+    /// Returns the entry number, length class / 2 and offset / 8 of each entry that may match `rest`. Removed
+    /// entries have offset 0.
     fn matching(&self, rest: u32) -> impl Iterator<Item = (usize, u8, u32)> + '_ {
         let (bucket, tag) = self.place(rest);
         self.touch(bucket);
@@ -123,19 +125,20 @@ impl Packed {
         same.map(|(n, word)| (n, (word >> 32) as u8 & 0x7f, word as u32))
     }
 
-    /// Half a class, and offset / 8.
+    /// Returns the length class / 2 and offset / 8 of each possible match.
     pub fn find(&self, rest: u32) -> impl Iterator<Item = (u8, u32)> + '_ {
         self.matching(rest).map(|(_, half_class, unit)| (half_class, unit))
     }
 
-    /// Offset / 8 of all that are in.
+    /// Returns offset / 8 of every live entry.
     pub fn units(&self) -> impl Iterator<Item = u32> + '_ {
-        // Behind the last there are less than the bits of another one, and the room of a read.
+        // The last entry is followed by 8 bytes of padding and too few spare bits for another entry.
         let places = self.entries.len().saturating_sub(8) * 8 / ENTRY_BITS;
         (0..places).map(|n| self.get(n) as u32).filter(|unit| *unit != 0)
     }
 
-    /// Gives half the class of what is taken out. Its place stays: compaction comes before there are many such.
+    /// Returns the removed entry's length class / 2. Its slot is not reclaimed, because compaction runs
+    /// before many accumulate.
     pub fn remove(&mut self, rest: u32, unit: u32) -> Option<u8> {
         let (n, half_class, _) = self.matching(rest).find(|(_, _, at)| *at == unit)?;
         self.set(n, 0);

@@ -1,14 +1,14 @@
-//! What an index says of all its needles together.
+//! Aggregate values of an index.
 
 use super::Lengths;
 use crate::{Index, NameHash};
 
-/// Of the needles of one volume: how many, sums over their names, and how long they are at most.
+/// The needle count, name digests and length bounds of one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Totals {
-    /// Order-free sums over the names of each shard.
+    /// One digest per shard.
     pub(crate) digests: Vec<u64>,
-    /// The same over all of them.
+    /// The XOR of `digests`.
     pub(crate) digest: u64,
     pub(crate) lengths: Lengths,
     pub(crate) len: usize,
@@ -21,22 +21,22 @@ impl Default for Totals {
 }
 
 impl Totals {
-    /// Order-free sums over the names that each shard holds: equal on replicas that hold the same.
+    /// An order-independent digest of the names in each shard. Replicas with the same needles have equal
+    /// digests.
     pub fn digests(&self) -> &[u64] {
         &self.digests
     }
 
-    /// The same over all names, in one number.
+    /// An order-independent digest of all names.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// How many needles.
+    /// The number of needles.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

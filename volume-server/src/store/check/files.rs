@@ -1,4 +1,4 @@
-//! The directory as a whole: whose it is, which volumes must be there, and what interrupted work has left.
+//! Directory-level checks: the server's identity, the inventory, and files left by interrupted work.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::store::error::{At, StoreError};
 use crate::store::layout::{self, VolumePaths};
 use crate::store::{rebuild, recover, rows};
 
-/// The volumes that the next start will find.
+/// The volumes that the next startup will find.
 pub(super) fn volumes(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
     let mut there: BTreeSet<_> = layout::data_files(disk, dir)?.collect();
     for id in layout::anew(disk, dir)? {
@@ -22,13 +22,14 @@ pub(super) fn volumes(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>,
     Ok(there)
 }
 
-/// Whether a copy that was written anew takes the old one's place at the next start. Where that can't be told it does not.
+/// Whether a rewritten copy will replace the old file at the next startup. False if that cannot be
+/// determined.
 fn is_ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> bool {
     matches!(rebuild::ready(disk, dir, id), Ok(Some(_)))
 }
 
-/// The files that the next start will take for a volume's: those of a copy that was written anew and is whole, as far as they
-/// have not taken their place yet.
+/// The files that the next startup will use for a volume, including those of a finished rewrite that are not
+/// yet renamed into place.
 pub(super) fn next_paths(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<VolumePaths, StoreError> {
     let mut paths = VolumePaths::new(dir, id);
     if is_ready(disk, dir, id) {
@@ -39,13 +40,13 @@ pub(super) fn next_paths(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<Vo
             }
         }
         paths.state = new.state;
-        // The old one's deletions name places in the old file, and go with it.
+        // The old journal refers to offsets in the old file, and is deleted with it.
         paths.tombstones = new.tombstones;
     }
     Ok(paths)
 }
 
-/// All but the volumes.
+/// Checks everything except the volumes themselves.
 pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<Report, StoreError> {
     let mut findings = Vec::new();
     let node = dir.join("node");
@@ -72,7 +73,7 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<Report, StoreError> {
     Ok(Report { dir: dir.to_owned(), node, cluster, findings, volumes: Vec::new() })
 }
 
-/// Without the path, which stands in the finding.
+/// Formats an error without its path, which the finding already has.
 fn said(error: &StoreError) -> String {
     match error {
         StoreError::Unusable { reason, .. } => reason.clone(),
@@ -117,7 +118,7 @@ fn inventory(
     Ok(())
 }
 
-/// What is to be said of a file that is not one of those in use.
+/// Returns a finding for a file that is not in normal use.
 fn leftover(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,5 +1,5 @@
-//! Looking at the files that a server left, while none has them open: every byte is read, and what the files say of each other
-//! is compared. Nothing is changed but by [`Directory::repair`], and that does what a start of the server would do.
+//! The offline check (`hay fsck`) of a stopped server's directory. It reads every byte and compares the files
+//! with each other. Only [`Directory::repair`] changes files, and it does what a server startup would do.
 
 mod files;
 mod pass;
@@ -20,7 +20,7 @@ use super::error::{At, StoreError};
 use super::layout;
 use super::rows::{self, Rows};
 
-/// A volume server's directory, held against servers.
+/// A volume server's directory, locked so that no server can start on it.
 pub struct Directory {
     disk: SharedDisk,
     dir: PathBuf,
@@ -28,31 +28,29 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Takes the directory of a volume server, or that in which a server keeps it with others.
+    /// Locks a volume server's directory. `path` may also be its parent, the data directory of a standalone
+    /// server.
     ///
     /// # Errors
-    /// `InUse` while a server has it; `Unusable` where it is no volume server's; I/O.
+    /// Returns `InUse` if a server is running there, and `Unusable` if it is not a volume server's directory.
     pub fn open(disk: SharedDisk, path: &Path) -> Result<Self, StoreError> {
         let dir = find(disk.as_ref(), path)?;
         let lock = match disk.lock(&dir.join("lock")) {
             Ok(lock) => Some(lock),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(StoreError::InUse(dir)),
-            // A snapshot, say: no server works there either.
+            // For example a snapshot. No server can be running there.
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => None,
             Err(source) => return Err(StoreError::Io { path: dir.join("lock"), source }),
         };
         Ok(Self { disk, dir, _lock: lock })
     }
 
-    /// Where the volumes are.
+    /// The directory that holds the volumes.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Bytes that a check reads.
-    ///
-    /// # Errors
-    /// I/O.
+    /// The number of bytes that a check reads.
     pub fn data_bytes(&self) -> Result<u64, StoreError> {
         let mut bytes = 0;
         for id in files::volumes(self.disk.as_ref(), &self.dir)? {
@@ -62,10 +60,10 @@ impl Directory {
         Ok(bytes)
     }
 
-    /// Checks everything. `progress` is told of bytes that were read.
+    /// Checks everything, calling `progress` with the size of each read.
     ///
     /// # Errors
-    /// Where the directory itself can't be read. What is wrong with its files stands in the report.
+    /// Fails only if the directory itself is unreadable. Problems with its files are in the report.
     pub fn check(&self, progress: &dyn Fn(u64)) -> Result<Report, StoreError> {
         let disk = self.disk.as_ref();
         let mut report = files::check(disk, &self.dir)?;
@@ -83,11 +81,11 @@ impl Directory {
         Ok(report)
     }
 
-    /// Does what the findings of a report name as their cure, and notes there what is done. The inventory is made anew only if
-    /// `inventory` says so: what is not there now will not be missed afterwards. Repeatable.
+    /// Applies the fixes that the report's findings name, and marks them as cured. Idempotent. The inventory
+    /// is recreated only if `inventory` is set, because missing volumes go unnoticed afterwards.
     ///
     /// # Errors
-    /// Where the directory itself can't be written to.
+    /// Fails if the directory itself is not writable.
     pub fn repair(
         &self,
         report: &mut Report,

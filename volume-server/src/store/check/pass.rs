@@ -1,4 +1,4 @@
-//! One pass over a file of records: every byte is read, every sum compared.
+//! One pass over a file of records, which reads every byte and verifies every checksum.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,24 +8,19 @@ use hay_common::disk::{DiskFile, read_exact_at};
 use hay_needle::{Header, Index, Outcome, Replay, Seeds, Seen};
 use serde::Serialize;
 
-/// A file of records: a volume's, its journal, or a tail that was cut off and set aside.
+/// A file of records: a volume's data file, its deletion journal or a quarantined torn tail.
 pub struct Records<'a> {
-    /// Open for reading.
     pub file: &'a dyn DiskFile,
-    /// Of its sums.
     pub seeds: Seeds,
-    /// Where its first byte stood in the volume: 0 but for a tail.
+    /// The volume offset of the file's first byte. Zero except for a torn tail.
     pub base: u64,
-    /// What of the volume is known to have been on disk.
+    /// The length of the volume that is known to have been durable.
     pub synced: u64,
 }
 
 impl Records<'_> {
-    /// Reads from `from` on, a place in the volume, until the end or until `seen` has enough. What counts goes into `index`;
-    /// `progress` is told of bytes that were read.
-    ///
-    /// # Errors
-    /// I/O.
+    /// Replays records into `index` from volume offset `from`, until the file ends or `seen` breaks. Calls
+    /// `progress` with the size of each read.
     pub fn pass(
         &self,
         from: u64,
@@ -37,7 +32,7 @@ impl Records<'_> {
         let mut window = Vec::new();
         let mut flow = ControlFlow::Continue(());
         while let Some(range) = replay.wants().filter(|_| flow.is_continue()) {
-            // A window is 1 MiB, or one record: it fits.
+            // A window is 1 MiB or one record, so the cast is lossless.
             window.resize((range.end - range.start) as usize, 0);
             read_exact_at(self.file, &mut window, range.start - self.base)?;
             replay.feed_and_tell(&window, index, &mut |record| {
@@ -51,31 +46,29 @@ impl Records<'_> {
     }
 }
 
-/// The records of a file, counted.
+/// Statistics about the records of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Tally {
-    /// Records of needles, deleted ones too.
+    /// Needle records, including deleted ones.
     pub needles: u64,
-    /// Of these the ones whose data are damaged.
+    /// Needle records with corrupt data.
     pub damaged: u64,
-    /// Bytes of their data.
+    /// Total data bytes of the needles.
     pub data_bytes: u64,
-    /// Bytes of their records: headers, sums and padding too.
+    /// Total record bytes of the needles, including headers, checksums and padding.
     pub record_bytes: u64,
-    /// How many needles have data of at most so many bytes, and of more than half of that.
+    /// A histogram of data lengths, keyed by the length rounded up to a power of two.
     pub sizes: BTreeMap<u32, u64>,
-    /// Records that delete a needle.
     pub tombstones: u64,
-    /// Group-committed writes.
+    /// Group commits.
     pub batches: u64,
-    /// When the first of these was written, in milliseconds since 1970.
+    /// The earliest batch time, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
-    /// And the last.
+    /// The latest batch time, in milliseconds since 1970.
     pub youngest_ms: Option<u64>,
 }
 
 impl Tally {
-    /// Counts a record.
     pub fn count(&mut self, record: &Seen) {
         match record.header {
             Header::Needle(needle) => {

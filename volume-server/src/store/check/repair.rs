@@ -1,4 +1,4 @@
-//! Putting right what can be: by what a start of the server does, after what misleads it is out of the way.
+//! Offline repair: removes or recreates bad auxiliary files, then runs the server's normal startup recovery.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) fn repair(
     inventory: bool,
     clock: &SharedClock,
 ) -> Result<(), StoreError> {
-    // First, as at a start: it decides which files are the volumes'.
+    // This comes first, as at startup, because it decides which files belong to each volume.
     let unsettled = rebuild::settle(disk.as_ref(), dir)?;
     let inventory = inventory && report.findings.iter().any(|one| one.cure == Some(Cure::Inventory));
     if inventory {
@@ -60,7 +60,7 @@ fn volume(shared: &Arc<Shared>, found: &mut VolumeReport) {
     let misleads = found.findings.iter().any(|one| one.cure == Some(Cure::Checkpoint) && one.wrong);
     let torn = found.findings.iter().any(|one| one.cure == Some(Cure::Tail));
     let misled = found.incarnation.filter(|_| misleads);
-    // Without one nothing else was looked at.
+    // Without a usable state file the check stopped early, so no epoch was recorded.
     let is_stateless =
         found.epoch.is_none() && found.findings.iter().any(|one| one.cure == Some(Cure::State));
     let made = if is_stateless { recover::make_state(shared, found.id).map_err(text) } else { Ok(()) };
@@ -87,7 +87,7 @@ fn settle(
     torn: bool,
 ) -> Result<(), String> {
     if let Some(incarnation) = misled {
-        // Nothing is lost with it: it says what the data say.
+        // Deleting the checkpoint loses nothing, because it is derived from the data.
         Rows::forget_one(&shared.disk, &paths.dir, id, incarnation).at(&paths.dir).map_err(text)?;
         let removed = match shared.disk.file_len(&paths.checkpoint) {
             Ok(None) => Ok(()),
@@ -100,8 +100,9 @@ fn settle(
         Opened::Broken(broken) => return Err(broken.reason),
     };
     if let Some(reason) = &volume.state.load().read_only {
-        // It was before, or the data are damaged, which the check has found; then no checkpoint is written. But one whose tail was to
-        // be cut was neither.
+        // The volume was already read-only, or has corruption that the check reported. No checkpoint is
+        // written then. Neither applies to a volume whose tail was to be truncated, so there it is a new
+        // failure.
         return if torn { Err(reason.clone()) } else { Ok(()) };
     }
     upkeep::checkpoint_now(&volume);

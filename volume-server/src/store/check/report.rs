@@ -1,22 +1,20 @@
-//! What a check says.
+//! The report of an offline check.
 
 use std::path::{Path, PathBuf};
 
 use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
 use serde::Serialize;
 
-/// What was found in a directory.
+/// The result of checking a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Where.
     pub dir: PathBuf,
-    /// Whose directory it is.
+    /// The server that owns the directory.
     pub node: Option<NodeId>,
-    /// Which cluster's.
     pub cluster: Option<ClusterId>,
-    /// About the directory as a whole.
+    /// Findings about the directory as a whole.
     pub findings: Vec<Finding>,
-    /// Its volumes, by id.
+    /// Sorted by volume id.
     pub volumes: Vec<VolumeReport>,
 }
 
@@ -27,26 +25,21 @@ impl Report {
     }
 }
 
-/// What was found of one volume. What could not be read is `None`, or 0.
+/// The result of checking one volume. Values that could not be read are `None` or 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct VolumeReport {
-    /// Which volume.
     pub id: VolumeId,
-    /// Whose it is.
     pub cluster: Option<ClusterId>,
-    /// Which writing of it.
     pub incarnation: Option<Incarnation>,
-    /// The highest epoch it has seen.
+    /// The highest epoch that the volume has seen.
     pub epoch: Option<Epoch>,
-    /// Whether it takes no more appends.
     pub sealed: bool,
-    /// Needles that are there and not deleted.
+    /// The number of live needles.
     pub needles: u64,
-    /// Bytes of superblock and records.
+    /// Bytes of the superblock and records.
     pub bytes: u64,
     /// Bytes of deleted needles.
     pub garbage_bytes: u64,
-    /// What is to be said of it.
     pub findings: Vec<Finding>,
 }
 
@@ -66,50 +59,49 @@ impl VolumeReport {
     }
 }
 
-/// One thing that was found.
+/// One error or note in a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The name of the file.
+    /// The file name, without its directory.
     pub file: String,
-    /// Where in it.
     pub offset: Option<u64>,
-    /// What is to be said.
+    /// A human-readable description.
     pub what: String,
-    /// Whether something is wrong; else it is worth knowing.
+    /// True for an error, false for an informational note.
     pub wrong: bool,
-    /// What a repair does about it.
+    /// The fix that a repair would apply.
     pub cure: Option<Cure>,
-    /// It is done.
+    /// Whether the fix has been applied.
     pub cured: bool,
 }
 
-/// What a repair does.
+/// A fix that a repair can apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cure {
-    /// The checkpoint is written anew from the data.
+    /// Rebuild the checkpoint from the data.
     Checkpoint,
-    /// What follows is set aside in a file of its own, and cut.
+    /// Quarantine the torn tail in its own file, and truncate it.
     Tail,
-    /// The journal is cut there.
+    /// Truncate the torn tail of the deletion journal.
     Journal,
-    /// A copy that was written anew takes its place, or what there is of it is removed.
+    /// Finish or discard an interrupted rewrite of a volume.
     Settle,
-    /// The state is written as it was before a bit of it flipped; where that can't be told, as one by which the volume is read, and
-    /// takes nothing.
+    /// Correct a flipped bit in the state file. If that is impossible, write a state that makes the volume
+    /// read-only.
     State,
-    /// An inventory is made of the volumes that are there.
+    /// Recreate the inventory from the volumes that are present.
     Inventory,
 }
 
 impl Finding {
-    /// Worth knowing.
+    /// Creates an informational finding.
     pub(super) fn note(path: &Path, what: impl ToString) -> Self {
         let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         Self { file, offset: None, what: what.to_string(), wrong: false, cure: None, cured: false }
     }
 
-    /// Something is wrong.
+    /// Creates an error finding.
     pub(super) fn wrong(path: &Path, what: impl ToString) -> Self {
         Self { wrong: true, ..Self::note(path, what) }
     }

@@ -1,7 +1,7 @@
-//! One volume: its files against each other.
+//! Checks the files of one volume against each other.
 //!
-//! The data are replayed twice, by what a server uses too: once from the first record on, and once from the checkpoint on, as a
-//! start does. Both must come to the same index.
+//! The data is replayed twice with the server's own recovery code: once from the first record, and once from
+//! the checkpoint as at startup. Both must produce the same index.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,10 +22,10 @@ use crate::store::recover::{self, STATE_BYTES_MAX, Useless};
 use crate::store::rows::Rows;
 use crate::store::tombstones;
 
-/// Damaged needles that are named; of further ones the places are told.
+/// Maximum number of corrupt needles that are reported by name.
 const NAMED_MAX: usize = 16;
 
-/// Checks a volume. What keeps the rest from being looked at is its last finding.
+/// Checks a volume. An error that ends the check early becomes its last finding.
 pub(super) fn check(
     disk: &dyn Disk,
     paths: &VolumePaths,
@@ -44,7 +44,7 @@ pub(super) fn check(
 struct Check<'a> {
     disk: &'a dyn Disk,
     paths: &'a VolumePaths,
-    /// Where indexes are on disk.
+    /// The on-disk index, if the directory has one.
     rows: Option<&'a Rows>,
     progress: &'a dyn Fn(u64),
 }
@@ -91,7 +91,7 @@ impl Check<'_> {
         self.data(&outcome, &damaged, &state, report);
 
         let is_untouched = state.read_only.is_some() || outcome.corrupt_count > 0;
-        // What a start would know.
+        // The index that a startup would build.
         let mut known = match checkpoint {
             Ok(Some((head, index))) => {
                 let index = NeedleIndex::Memory(index);
@@ -118,7 +118,8 @@ impl Check<'_> {
             outcome.garbage + self.journal(block.seeds(), &mut index, known.as_mut(), report)?;
         report.needles = index.len() as u64;
         report.bytes = outcome.end;
-        // Where records can't be read a tombstone may be among them: then the checkpoint knows better.
+        // Unreadable records may include a tombstone that the checkpoint has applied, so the indexes may
+        // rightly differ.
         if let Some(known) = known.filter(|_| !outcome.lost) {
             self.compare(&known, &index, block.seeds(), data.as_ref(), report)?;
         }
@@ -187,7 +188,7 @@ impl Check<'_> {
         Ok(state)
     }
 
-    /// What the state says that people should know.
+    /// Returns findings for the status flags in the state file.
     fn standing(&self, state: &State) -> Vec<Finding> {
         let path = &self.paths.state;
         let mut findings = Vec::new();
@@ -232,13 +233,13 @@ impl Check<'_> {
         if let Some(torn) = outcome.torn {
             let what = "the last write is torn: nobody was told that it had succeeded";
             let finding = Finding::wrong(path, what).at(torn);
-            // The same rule as at a start: nothing is cut where it is not known what is whole.
+            // As at startup, a volume that is read-only or corrupt is never truncated.
             let is_cut = state.read_only.is_none() && outcome.corrupt_count == 0;
             report.findings.push(if is_cut { finding.cured_by(Cure::Tail) } else { finding });
         }
     }
 
-    /// Takes out what was deleted after the seal; gives the bytes of it.
+    /// Applies the deletion journal to the indexes, and returns the bytes that it deleted.
     fn journal(
         &self,
         seeds: Seeds,
@@ -266,7 +267,7 @@ impl Check<'_> {
         Ok(outcome.garbage)
     }
 
-    /// `known`: what a start would know. `real`: what the data say.
+    /// Compares `known`, the index that a startup would build, with `real`, the index from a full replay.
     fn compare(
         &self,
         known: &Index,
@@ -280,7 +281,8 @@ impl Check<'_> {
             let differences = known.differences(real, shard);
             lacking.extend(differences.only_there);
             for place in differences.only_here {
-                // Where no whole record is the data are damaged, and the checkpoint is right to know of a needle.
+                // If there is no valid record here, the data is corrupt and the checkpoint's entry is
+                // correct.
                 if invented.is_none()
                     && has_record(data, seeds, place).map_err(unreadable(&self.paths.data))?
                 {

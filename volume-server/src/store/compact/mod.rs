@@ -1,16 +1,17 @@
-//! A sealed volume written anew without what was deleted, while it is read and deleted from.
+//! Compaction: rewrites a sealed volume without its deleted needles, while reads and deletes continue.
 //!
-//! The new file is made beside the old one like any copy that is written anew, and the next start makes the same of it
-//! (`rebuild.rs`): until its state says that it is whole it is removed, from then on it takes the old one's place. In steps:
+//! The new file is created beside the old one, and startup treats it like any other rewrite (`rebuild.rs`):
+//! it is deleted until its state marks it as finished, and replaces the old file from then on. The steps are:
 //!
-//! 1. The old file is read in its order, and what counts of it is written into the new one with the sums that it came with. What
-//!    is damaged other replicas have to give.
-//! 2. The new file is read back to its end. What stands there makes its index.
-//! 3. What was deleted meanwhile is deleted there too. Then nobody may delete or change the state any more: the rest of the
-//!    deletions; a comparison of both indexes; the new state; and the new file takes the old one's place (`switch.rs`).
+//! 1. Read the old file in order and copy the live needles with their original checksums. Corrupt needles
+//!    must come from other replicas.
+//! 2. Read the new file back and build its index from what was read.
+//! 3. Apply the concurrent deletions to the new file. Then block deletes and state changes, apply the
+//!    remaining deletions, compare the two indexes, publish the new state and switch files (`switch.rs`).
 //!
-//! Nothing is left behind but what a tombstone names, whatever the index says; where tombstones have rotted since the index took them in, no
-//! more than these may have been. Whatever goes wrong before the new state is there leaves the old file what it was.
+//! Only needles named by a tombstone are dropped, whatever the index contains. If tombstones became corrupt
+//! after the index applied them, at most that many other needles are dropped. Any failure before the new
+//! state is published leaves the old file unchanged.
 
 mod source;
 mod switch;
@@ -34,72 +35,72 @@ use super::{Store, volume::Volume};
 use crate::limits::{COMPACT_STEP_BYTES, FILL_ROOM_LEFT_BYTES};
 use source::{Source, read_window};
 
-/// A compaction under way. A server has one at a time.
+/// A running compaction. A server has at most one.
 pub(crate) struct Compaction {
     old: Arc<Volume>,
-    /// Written by the steps alone: it has no appender, and nobody knows of it.
+    /// Written only by the compaction steps. It has no appender and is not visible in the store.
     new: Arc<Volume>,
     source: Source,
-    /// The old file was read to its end.
+    /// The old file has been read to its end.
     is_copied: bool,
-    /// What was written last is being read back.
+    /// The read-back of the latest writes, if one is in progress.
     check: Option<Replay>,
     /// Bytes that must stay free on the disk.
     floor: u64,
-    /// How long the old one's journal of deletions was at the beginning.
+    /// The length of the old volume's deletion journal when the compaction began.
     journal_before: u64,
-    /// Its tombstones below this length were taken into account.
+    /// The old journal has been processed up to this length.
     journal_to: u64,
-    /// How far the new file was read back.
+    /// The new file has been read back up to this offset.
     checked_to: u64,
 }
 
-/// What one step has done.
+/// The result of one compaction step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compacted {
-    /// Bytes that it read and wrote.
+    /// Bytes read and written by this step.
     pub moved_bytes: u64,
-    /// So many bytes of all that has to be read are …
+    /// Bytes read so far by the whole compaction.
     pub done_bytes: u64,
-    /// … of so many.
+    /// Total bytes to read.
     pub of_bytes: u64,
-    /// What comes now.
     pub next: Next,
 }
 
-/// What comes after a step.
+/// What the caller must do after a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// Another one.
+    /// Run another step.
     Step,
-    /// Needles that can't be read here are to be brought from other replicas.
+    /// Fetch the locally unreadable needles from other replicas.
     Mend(Lacking),
-    /// Nothing: the new file has taken the place of the old one, and is by so many bytes smaller.
+    /// Nothing: the new file has replaced the old one, freeing this many bytes.
     Over(u64),
 }
 
-/// What a compaction can't read.
+/// The needles that a compaction cannot read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lacking {
-    /// Needles whose data are damaged.
+    /// Needles with corrupt data.
     pub damaged: Vec<Name>,
-    /// There are places, too, of which nobody here can tell what stood there: see [`Store::lost_in_compaction`].
+    /// There are also unreadable ranges whose needles are unknown. See [`Store::lost_in_compaction`].
     pub and_unnamed: bool,
 }
 
 impl Store {
-    /// Begins to compact a sealed volume, however little that may bring. Blocks.
+    /// Starts compacting a sealed volume, however little garbage it has. Blocks.
     ///
     /// # Errors
-    /// `NotSealed`, `InTheWay`; no such volume, no room, I/O.
+    /// Returns `NotSealed`, or `InTheWay` if another rewrite of the volume exists. Also fails for an unknown
+    /// volume, too little free space or an I/O error.
     pub fn begin_compaction(&self, id: VolumeId) -> Result<(), CompactError> {
         let mut under_way = self.compaction.lock();
         if let Some(left) = under_way.take() {
-            // A fault of the program has ended it.
+            // Left over from a compaction that a bug ended early.
             discard(self.shared.disk.as_ref(), &left.new.paths)?;
         }
         if let Some(volume) = self.volume(id) {
-            // Its appender may still be about to cut what lies behind its end.
+            // Wait for the appender, which may still be truncating the file after the seal.
             drop(volume.sealing.lock());
         }
         let _one_at_a_time = self.creation.lock();
@@ -136,9 +137,9 @@ impl Store {
         Ok(())
     }
 
-    /// How many bytes must stay free while `live` more are written. Where the masters make no more volumes for want of room half of the
-    /// reserve will do, or of what is free where that is less: more comes back than is taken, and writers may have no volume left that would use
-    /// up the rest.
+    /// Returns the bytes that must stay free while `live` more are written. If the disk is too full for the
+    /// masters to create volumes, half of the reserve is enough, or half of the free space if that is less.
+    /// Compaction frees more than it uses, and writers may have no volume left that could consume the rest.
     fn floor(&self, id: VolumeId, live: u64) -> Result<u64, StoreError> {
         let (space, reserve) = (&self.shared.space, self.shared.config.reserve_bytes);
         let floor = match space.has_room_for(VOLUME_ROOM_BYTES) {
@@ -151,11 +152,11 @@ impl Store {
         }
     }
 
-    /// Does the next step of the compaction that is under way. After an error, or at its end, there is none any more. Blocks, for a
-    /// short while.
+    /// Runs the next step of the current compaction. An error or the final step ends the compaction. Blocks
+    /// briefly.
     ///
     /// # Errors
-    /// Why it can't go on. The old file is what it was, but after `Stranded`.
+    /// The old file is unchanged after every error except `Stranded`.
     pub fn compact(&self) -> Result<Compacted, CompactError> {
         let mut under_way = self.compaction.lock();
         let Some(compaction) = under_way.as_mut() else { return Err(CompactError::GivenUp) };
@@ -180,10 +181,10 @@ impl Store {
         Ok(Compacted { moved_bytes, done_bytes, of_bytes, next })
     }
 
-    /// Takes in needles of other replicas that the compaction could not read. Blocks.
+    /// Adds needles that the compaction could not read, fetched from other replicas. Blocks.
     ///
     /// # Errors
-    /// As [`Store::compact`].
+    /// Same as [`Store::compact`].
     pub fn mend_compaction(&self, needles: Vec<NewNeedle>) -> Result<(), CompactError> {
         let mut under_way = self.compaction.lock();
         let Some(compaction) = under_way.as_mut() else { return Err(CompactError::GivenUp) };
@@ -194,7 +195,8 @@ impl Store {
         mended
     }
 
-    /// Of the names that another replica has, those whose records may have stood where the compaction can't read anything. Blocks.
+    /// Filters another replica's needle names down to those that may have been in a locally unreadable range.
+    /// Blocks.
     pub fn lost_in_compaction(&self, mut names: Vec<Name>) -> Vec<Name> {
         let under_way = self.compaction.lock();
         let Some(Compaction { old, source, .. }) = under_way.as_ref() else { return Vec::new() };
@@ -202,13 +204,13 @@ impl Store {
         names
     }
 
-    /// Ends the compaction that is under way, if there is one, without effect. Blocks.
+    /// Cancels the current compaction, if any, and deletes its files. Blocks.
     pub fn abort_compaction(&self) {
         give_up(&mut self.compaction.lock());
     }
 
-    /// For whoever changes more of a volume than its state: none is compacted while this is held. What the masters want of a volume
-    /// goes before its compaction.
+    /// Cancels any compaction of the volume, and blocks compaction while the guard is held. Required before
+    /// changing more than a volume's state. Master commands take priority over compaction.
     pub(super) fn no_compaction_of(&self, id: VolumeId) -> MutexGuard<'_, Option<Compaction>> {
         let mut under_way = self.compaction.lock();
         if under_way.as_ref().is_some_and(|compaction| compaction.old.id == id) {
@@ -218,7 +220,8 @@ impl Store {
     }
 }
 
-/// What can't be removed now the next start removes, or who writes the volume anew next.
+/// Deletes the compaction's files. Any that remain are deleted at the next startup or the next rewrite of the
+/// volume.
 fn give_up(under_way: &mut Option<Compaction>) {
     let Some(Compaction { new, .. }) = under_way.take() else { return };
     new.forget_rows();
@@ -229,7 +232,7 @@ fn give_up(under_way: &mut Option<Compaction>) {
 }
 
 impl Compaction {
-    /// Bytes that were read, of those that have to be.
+    /// Returns the bytes read so far and the total to read.
     fn done(&self) -> (u64, u64) {
         let (old, new) = (self.old.content.read(), self.new.content.read());
         (self.source.at() + self.checked_to, old.end + old.live_bytes().max(new.end))
@@ -252,7 +255,7 @@ impl Compaction {
         Ok(read + written)
     }
 
-    /// Appends to the new file, durably; gives the bytes.
+    /// Appends to the new file and syncs it. Returns the bytes written.
     fn write(&self, draft: &mut Draft, time_ms: u64) -> Result<u64, CompactError> {
         if draft.is_empty() {
             return Ok(0);
@@ -273,13 +276,13 @@ impl Compaction {
         Ok(bytes)
     }
 
-    /// What was written since the last time is read back next.
+    /// Schedules the read-back of everything written since the last one.
     fn begin_check(&mut self) {
         let end = self.new.content.read().end;
         self.check = Some(Replay::new(self.new.seeds, self.checked_to, end, end));
     }
 
-    /// Makes the index of what stands in the new file; gives the bytes that were read.
+    /// Reads back part of the new file and indexes it. Returns the bytes read.
     fn read_back(&mut self, mut replay: Replay) -> Result<u64, CompactError> {
         let new = &self.new;
         let mut read = 0;
@@ -307,7 +310,7 @@ impl Compaction {
     fn mend(&mut self, needles: Vec<NewNeedle>) -> Result<(), CompactError> {
         let mut draft = Draft::new(self.new.seeds, self.new.content.read().end);
         for needle in needles {
-            // Two replicas may have given it, or it was only taken for one that is lacking.
+            // Skip a needle that two replicas supplied, or that was wrongly thought to be missing.
             if !self.has(needle.key, needle.cookie)? {
                 draft.put(needle);
             }

@@ -1,5 +1,5 @@
-//! The old file, read in its order: what of it goes into the new one, what can't be read, and whether everything that does not go was
-//! deleted by somebody.
+//! A compaction's sequential pass over the old file. It selects the needles to copy, records what is
+//! unreadable, and checks that every omitted needle was deleted.
 
 use std::ops::Range;
 
@@ -17,31 +17,31 @@ use crate::store::queue::NewNeedle;
 use crate::store::rules::{Rule, is_broken};
 use crate::store::volume::Volume;
 
-/// Pieces in which a window is read where it can't be read at once.
+/// If reading a window fails, it is read again in pieces of this size.
 const SECTOR_BYTES: usize = 4096;
 
-/// The pass over the old file.
+/// The state of the pass over the old file.
 pub(super) struct Source {
     replay: Replay,
     end: u64,
-    /// Where the next record begins, if it can be read.
+    /// The expected offset of the next record.
     at: u64,
-    /// When the batch was written whose records come.
+    /// The time of the current batch.
     time_ms: u64,
-    /// The same of the youngest that was put into the draft.
+    /// The newest batch time among the needles added to the draft.
     youngest_ms: u64,
-    /// Needles whose data are damaged, and where their records are.
+    /// Needles with corrupt data, and their offsets.
     damaged: Vec<(Name, u64)>,
-    /// Where nothing can be read that says whose it is.
+    /// Ranges without a valid header, whose needles are unknown.
     gaps: Vec<Range<u64>>,
-    /// Pieces that the disk did not give.
+    /// The number of sectors whose read failed.
     unreadable: usize,
-    /// Sum over the places of needles that were left behind, less those that tombstones name. Only what was deleted may be left
-    /// behind, whatever the index says: then it is 0.
+    /// The sum of the hashed offsets of omitted needles, minus those that tombstones name. It is 0 if exactly
+    /// the deleted needles were omitted, which is checked independently of the index.
     unexplained: u64,
-    /// Their number, likewise.
+    /// The number of omitted needles minus the number of tombstones.
     unexplained_count: i64,
-    /// Records of the journal that can't be read any more: so many needles may be left behind without a tombstone.
+    /// The number of unreadable journal records. This many needles may be omitted without a tombstone.
     rotten_tombstones: u64,
 }
 
@@ -63,12 +63,13 @@ impl Source {
         }
     }
 
-    /// Up to where it was read.
+    /// The offset reached so far.
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// Reads on, and puts into `draft` what goes into the new file. Gives the bytes that were read; `None` at the end.
+    /// Reads the next window and adds its live needles to `draft`. Returns the bytes read, or `None` at the
+    /// end.
     pub fn read_on(&mut self, old: &Volume, draft: &mut Draft) -> Result<Option<u64>, CompactError> {
         let Some(range) = self.replay.wants() else {
             self.pass_over(self.end, old)?;
@@ -76,7 +77,7 @@ impl Source {
         };
         let window = self.window(old, old.data.as_ref(), &range)?;
         let mut records = Vec::new();
-        // What a record is worth says the old index, not this one.
+        // Use a throwaway index. The old volume's index decides which needles are live.
         self.replay.feed_and_tell(&window, &mut Index::new(), &mut |record| records.push(record));
         let window = Bytes::from(window);
         for record in records {
@@ -89,12 +90,13 @@ impl Source {
         Ok(Some(range.end - range.start))
     }
 
-    /// When the youngest of the needles was written that were put into drafts since this was last asked.
+    /// Returns the newest batch time among the needles copied since the last call.
     pub fn take_youngest_ms(&mut self) -> u64 {
         std::mem::take(&mut self.youngest_ms)
     }
 
-    /// What the disk gives of one of the old volume's files. Zeros stand for the rest: no checksum takes them for something else.
+    /// Reads a range of one of the old volume's files. Unreadable sectors become zeros, which fail checksum
+    /// verification.
     pub fn window(
         &mut self,
         old: &Volume,
@@ -119,18 +121,20 @@ impl Source {
         if most > COMPACT_DAMAGED_MAX { Err(CompactError::TooMuchDamage(old.id)) } else { Ok(()) }
     }
 
-    /// The next record begins at `to`.
+    /// Advances to the next record at `to`, recording any skipped bytes as a gap.
     fn pass_over(&mut self, to: u64, old: &Volume) -> Result<(), CompactError> {
         if to <= self.at {
             return Ok(());
         }
         if old.state.load().incomplete {
-            // Something may stand there that the index does not know either. People may still get it out of the old file.
+            // The gap may hold needles that the index does not know. Keep the old file, so that an operator
+            // can recover them.
             return Err(CompactError::Lost(old.id));
         }
         self.gaps.push(self.at..to);
         self.at = to;
-        // The mark of a batch may have stood there. Too young costs patience, too old could cost a needle.
+        // The gap may have held a batch header. A time that is too recent only delays orphan detection, but
+        // one that is too old could get a needle deleted.
         self.time_ms = old.shared.clock.wall_ms();
         self.bounded(old)
     }
@@ -176,18 +180,19 @@ impl Source {
         self.unexplained_count += 1;
     }
 
-    /// A tombstone names the needle at `offset`, and nothing of that needle is in the new file.
+    /// Accounts for a tombstone of the needle at `offset`, which was not copied to the new file.
     pub fn deleted(&mut self, offset: u64) {
         self.unexplained = self.unexplained.wrapping_sub(mixed(offset));
         self.unexplained_count -= 1;
     }
 
-    /// The same of a needle that is in the new file, and is deleted there. Another replica may have given it.
+    /// Accounts for a tombstone of a needle that was copied and is deleted in the new file too. If it was
+    /// corrupt here, the copy came from another replica.
     pub fn deleted_there(&mut self, offset: u64) {
         self.damaged.retain(|(_, damaged)| *damaged != offset);
     }
 
-    /// So many records of the journal, which the index has taken in, can't be read any more.
+    /// Accounts for journal records that became unreadable after the index applied them.
     pub fn has_rotten(&mut self, records: u64) {
         self.rotten_tombstones += records;
     }
@@ -196,19 +201,20 @@ impl Source {
         self.gaps.iter().any(|gap| gap.contains(&offset))
     }
 
-    /// Whether all that was left behind was deleted. Where tombstones may stand that can't be read only the index knows: it does, as
-    /// the volume is not incomplete then.
+    /// Whether every omitted needle was deleted. If unreadable ranges may hold tombstones, the index is
+    /// trusted instead. That is safe because the volume is not incomplete in that case.
     pub fn is_explained(&self) -> bool {
         let has_rotted = u64::try_from(self.unexplained_count)
             .is_ok_and(|count| (1..=self.rotten_tombstones).contains(&count));
         self.unexplained == 0 || !self.gaps.is_empty() || has_rotted
     }
 
-    /// What other replicas have to give, where there is something. A damaged needle that was deleted meanwhile is not missed.
+    /// Returns the needles that other replicas must supply, if any. Excludes corrupt needles that have since
+    /// been deleted.
     pub fn lacking(&mut self, old: &Volume) -> Option<Lacking> {
         let (lacking, gone): (Vec<_>, Vec<_>) = std::mem::take(&mut self.damaged)
             .into_iter()
-            // What can't be told is missed: others may have it.
+            // If the lookup fails, treat the needle as missing, since another replica may have it.
             .partition(|((key, cookie, _), offset)| old.holds(*key, *cookie, *offset).unwrap_or(true));
         self.damaged = lacking;
         gone.iter().for_each(|(_, offset)| self.left_behind(*offset));
@@ -219,13 +225,13 @@ impl Source {
         (lacking.and_unnamed || !lacking.damaged.is_empty()).then_some(lacking)
     }
 
-    /// Whether a needle may have stood where nothing can be read.
+    /// Whether the index places this needle in an unreadable range.
     pub fn may_have_lost(&self, old: &Volume, key: NeedleKey, cookie: Cookie) -> bool {
         old.slots(key, cookie).is_ok_and(|mut slots| slots.any(|slot| self.is_gap(slot.offset)))
     }
 }
 
-/// The needle as it came, with the sums that it came with; `None` where its data are not what they were.
+/// Returns the needle with its original checksums, or `None` if its data is corrupt.
 fn copied(
     old: &Volume,
     offset: u64,
@@ -247,14 +253,14 @@ fn copied(
     Some(NewNeedle { epoch: old.state.load().epoch, key, cookie, codec, parts: vec![data], length, sums })
 }
 
-/// So that no two sets of places have the same sum.
+/// Hashes an offset, so that different sets of offsets are very unlikely to have the same sum.
 fn mixed(offset: u64) -> u64 {
     let mixed = (offset + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ mixed >> 31).wrapping_mul(0xd6e8_feb8_6659_fd93);
     mixed ^ mixed >> 32
 }
 
-/// Reads what is there of a file that was just written.
+/// Reads a range of the newly written file, without tolerating errors.
 pub(super) fn read_window(file: &dyn DiskFile, range: &Range<u64>) -> std::io::Result<Vec<u8>> {
     let mut window = vec![0; (range.end - range.start) as usize];
     read_exact_at(file, &mut window, range.start)?;

@@ -1,4 +1,5 @@
-//! The end of a compaction: what was deleted meanwhile, the comparison, and the change of place.
+//! The last phase of a compaction: applies concurrent deletions, compares the indexes and switches to the new
+//! file.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ use crate::store::volume::{Content, Volume};
 use crate::store::{Store, recover, upkeep};
 
 impl Store {
-    /// Puts the new file in the place of the old one, if it has everything.
+    /// Replaces the old file with the new one, unless needles are still missing.
     pub(super) fn switch(&self, compaction: &mut Compaction) -> Result<Next, CompactError> {
-        // First what takes long: nobody has to wait for it.
+        // Do the bulk of the work first, without blocking deletes.
         let old = compaction.old.clone();
         let written = old.journal.lock().written();
         compaction.repeat_deletions(written)?;
         {
-            // What is deleted between the two would pass for a difference.
+            // Hold the lock across both calls, or a deletion between them would look like a difference.
             let journal = old.journal.lock();
             compaction.repeat_deletions(journal.written())?;
             if let Some(lacking) = compaction.compare()? {
@@ -34,20 +35,21 @@ impl Store {
         }
         upkeep::checkpoint_now(&compaction.new);
         if compaction.new.state.load().read_only.is_some() {
-            // It has a sync of its own.
+            // The checkpoint does its own sync, which can fail.
             return Err(CompactError::ReadBack(compaction.new.id));
         }
 
         let creation = self.creation.lock();
-        // From here on nobody deletes …
+        // Deletes are blocked from here on.
         let journal = old.journal.lock();
         compaction.repeat_deletions(journal.written())?;
         if let Some(lacking) = compaction.compare()? {
             return Ok(Next::Mend(lacking));
         }
-        // What a damaged file has behind its last whole record may have been acknowledged, and stands nowhere else.
+        // Quarantine any bytes after the last valid record of a corrupt file. They may have been
+        // acknowledged, and exist nowhere else.
         recover::set_aside(&old, old.content.read().end)?;
-        // … and nobody changes the state: it is what the new file goes on with.
+        // Freeze the old state too, because the new file inherits it.
         retire(&old);
         let new = &compaction.new;
         let end = new.content.read().end;
@@ -71,11 +73,13 @@ impl Store {
         Ok(Next::Over(freed))
     }
 
-    /// From the publication of the new state on a start lets the new file take the old one's place; before it, it removes it.
+    /// Publishes the new state, which is the commit point, and renames the files. A restart discards the new
+    /// file before that point and finishes the switch after it.
     fn publish(&self, old: &Volume, new: &Volume, state: &State) -> Result<(), CompactError> {
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.config.dir);
         if let Err(error) = atomic_publish(disk, &new.paths.state, &state.encode()).at(&new.paths.state) {
-            // A start may find it all the same, unless it is gone.
+            // The state may have reached the disk anyway. The old volume can resume only if the new files are
+            // deleted.
             return Err(match discard(disk, &new.paths) {
                 Ok(()) => {
                     old.retired.store(false, Ordering::Release);
@@ -84,13 +88,13 @@ impl Store {
                 Err(_) => self.strand(old, &error),
             });
         }
-        // Each of its steps may be repeated.
+        // Every step is idempotent, so retry once.
         let placed = take_place(disk, dir, state).or_else(|_| take_place(disk, dir, state));
         placed.map_err(|error| self.strand(old, &error))
     }
 
-    /// Which of the files a start finds is known to nobody, but either has everything. So until then the volume is read from, and
-    /// changes nothing.
+    /// Makes the volume read-only until the next startup. It is unknown which file that startup will select,
+    /// but both are complete.
     fn strand(&self, old: &Volume, error: &StoreError) -> CompactError {
         let error = error.in_words();
         let reason =
@@ -101,7 +105,8 @@ impl Store {
         CompactError::Stranded { volume: old.id, reason }
     }
 
-    /// The new file under its own name. Nothing is read for it: what it holds was read back and compared.
+    /// Builds the volume object for the new file under its final name. It reuses the index that was built and
+    /// verified during read-back.
     fn in_place(&self, old: &Volume, new: &Volume, state: State) -> Arc<Volume> {
         let block = Superblock {
             cluster: self.shared.config.cluster,
@@ -121,7 +126,7 @@ impl Store {
         let volume =
             recover::assemble(&self.shared, paths, &block, state, files, Journal::default(), content);
         volume.checkpoint_at.store(new.checkpoint_at.load(Ordering::Relaxed), Ordering::Relaxed);
-        // Counted since the start of the server, whichever file was read.
+        // The read count runs from server startup, across files.
         volume.reads.store(old.reads.load(Ordering::Relaxed), Ordering::Relaxed);
         volume.queue.close();
         volume
@@ -129,13 +134,14 @@ impl Store {
 }
 
 impl Compaction {
-    /// Deletes in the new file what was deleted in the old one since it was copied.
+    /// Applies to the new file the deletions made in the old one since its needles were copied.
     fn repeat_deletions(&mut self, written: Option<Written>) -> Result<(), CompactError> {
         let Some(Written { file, end, was_whole }) = written.filter(|_| !is_broken(Rule::DeletionsRepeated))
         else {
             return Ok(());
         };
-        // Records that can't be read and may be tombstones; and where the next batch begins, with a record that is none.
+        // `unread` counts unreadable records that may be tombstones. `batch_at` is the offset of the next
+        // batch header, which is not a tombstone.
         let (mut unread, mut batch_at) = ((end - self.journal_to) / HEADER_BYTES as u64, self.journal_to);
         let mut replay = Replay::new(self.old.seeds.of_journal(), self.journal_to, end, end);
         while let Some(range) = replay.wants() {
@@ -150,12 +156,13 @@ impl Compaction {
                     batch_at = record.offset + HEADER_BYTES as u64 + u64::from(batch.bytes);
                 }
                 let Header::Tombstone { key, cookie, offset } = record.header else { continue };
-                // One that was there before means an earlier needle, of whose name there may be another since.
+                // A tombstone from before the compaction refers to an earlier needle, whose name may have
+                // been reused since.
                 let slots = match record.offset < self.journal_before {
                     true => Vec::new(),
                     false => self.new.places(key, cookie).at(&self.new.paths.data)?,
                 };
-                // Of two needles of one name each has a tombstone.
+                // Two needles with the same name each have their own tombstone.
                 match slots.iter().find(|slot| taken.insert(slot.offset)) {
                     Some(slot) => {
                         places.push((key, cookie, *slot));
@@ -167,7 +174,8 @@ impl Compaction {
             self.delete(&places)?;
         }
         if replay.whole_to() != Some(end) {
-            // Only an index that has seen every tombstone, and every needle, can stand in for what can't be read.
+            // The index can replace unreadable tombstones only if it has seen every tombstone and every
+            // needle.
             if !was_whole || self.old.state.load().incomplete {
                 return Err(CompactError::Tombstones(self.old.id));
             }
@@ -185,7 +193,8 @@ impl Compaction {
         Ok(())
     }
 
-    /// What the new file lacks and other replicas may have; `None` where it lacks nothing.
+    /// Compares the two indexes. Returns the missing needles that other replicas may have, or `None` if the
+    /// new file is complete.
     fn compare(&mut self) -> Result<Option<Lacking>, CompactError> {
         let lacking = self.source.lacking(&self.old);
         let is_same = {

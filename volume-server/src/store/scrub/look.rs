@@ -1,4 +1,5 @@
-//! A part of a volume's file as the medium has it, and which live needles what is wrong there costs.
+//! Verifies part of a volume's file, bypassing the page cache, and finds the live needles that corruption
+//! affects.
 
 use std::io;
 use std::ops::Range;
@@ -9,21 +10,21 @@ use hay_needle::{Flaw, HEADER_BYTES, Header, SUPERBLOCK_BYTES, Superblock, Verif
 
 use crate::store::volume::Volume;
 
-/// Read at a time, unless a record is longer.
+/// Bytes read at a time, unless a record is longer.
 const WINDOW_BYTES: usize = 1 << 20;
-/// What a disk loses at once, at least.
+/// The smallest unit that a disk fails to read.
 const SECTOR_BYTES: u64 = 4096;
-/// What is found damaged each of so many times is: one read may go wrong.
+/// Corruption counts only if this many consecutive reads find it, because one read may fail transiently.
 pub(super) const LOOKS: usize = 3;
 
-/// What a look at a part of a volume has found.
+/// The result of verifying one window.
 pub(super) struct Look {
-    /// Where the next one begins.
+    /// The offset of the next window.
     pub next: u64,
     pub flaws: Vec<Flaw>,
 }
 
-/// Reads a volume's file as the medium has it.
+/// Reads a volume's file, bypassing the page cache.
 pub(super) struct Reader {
     pub volume: Arc<Volume>,
     file: Arc<dyn DiskFile>,
@@ -36,10 +37,11 @@ impl Reader {
         Ok(Self { volume, file, window: Vec::new() })
     }
 
-    /// Looks at a window from `at` on, which is 0 or a record's beginning, or at a record that is longer; nothing from `end` on.
+    /// Verifies one window, or one longer record, from `at` up to at most `end`. `at` is 0 or the offset of a
+    /// record.
     ///
     /// # Errors
-    /// The disk does not answer elsewhere either.
+    /// Fails if the disk cannot be read at another offset either.
     pub fn look(&mut self, at: u64, end: u64) -> io::Result<Look> {
         let mut look = self.look_once(at, end)?;
         for _ in 1..LOOKS {
@@ -65,21 +67,22 @@ impl Reader {
             let verified = verify(self.volume.seeds, at, &self.window, is_last, &mut flaws);
             let Verified { bytes: done, next_bytes_min } = verified;
             match failed {
-                // Most of the window is the beginning of a long record: the rest of it, too.
+                // Most of the window is the start of a long record, so extend it to the whole record.
                 None if !is_last && done < bytes / 2 => wanted = (done + next_bytes_min).max(bytes + 1),
-                // What can't be read behind them is met by the next look, from the beginning of its record on.
+                // If a read failed after these records, the next window meets it again from the start of the
+                // affected record.
                 _ if done > 0 => return Ok(Look { next: at + done as u64, flaws }),
                 Some(error) => {
                     let flaw = self.unreadable(at, end, error)?;
                     return Ok(Look { next: flaw.range.end, flaws: vec![flaw] });
                 }
-                // Not even a place without a record was passed over: there was nothing to look at.
+                // Nothing was consumed, not even an invalid range, so there was nothing to verify.
                 None => return Ok(Look { next: end, flaws }),
             }
         }
     }
 
-    /// The record at `at`, of which the window holds what stands in front of a place that can't be read.
+    /// Describes the record at `at` after a read error. The window holds the bytes before the error.
     fn unreadable(&self, at: u64, end: u64, error: io::Error) -> io::Result<Flaw> {
         let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
         self.answers_elsewhere(at, error)?;
@@ -89,7 +92,7 @@ impl Reader {
             Some((header @ Header::Needle(needle), _)) => {
                 Flaw { range: at..end.min(at + header.record_len()), needle: Some(needle) }
             }
-            // The file ends there, and should not.
+            // The file is shorter than it should be.
             _ if is_cut => Flaw { range: at..end, needle: None },
             _ => {
                 let behind = (at + self.window.len() as u64 + 1).next_multiple_of(SECTOR_BYTES);
@@ -98,7 +101,7 @@ impl Reader {
         })
     }
 
-    /// Whether it is that place alone, and not the disk, that can't be read.
+    /// Reads another offset, to distinguish a bad sector from a failed disk.
     fn answers_elsewhere(&self, at: u64, error: io::Error) -> io::Result<()> {
         let elsewhere = if at < SUPERBLOCK_BYTES as u64 { SUPERBLOCK_BYTES as u64 } else { 0 };
         match self.file.read_at(&mut [0; 512], elsewhere) {
@@ -107,8 +110,8 @@ impl Reader {
         }
     }
 
-    /// Reads on until the window, which begins at `at`, has so many bytes, or ends in front of a place that can't be read: then
-    /// gives the error.
+    /// Extends the window, which begins at `at`, to `bytes`. After a read error, the window ends before it
+    /// and the error is returned.
     fn fill(&mut self, at: u64, bytes: usize) -> Option<io::Error> {
         let (mut got, mut by_sector) = (self.window.len(), false);
         self.window.resize(bytes, 0);
@@ -120,7 +123,7 @@ impl Reader {
             match self.file.read_at(rest.get_mut(..len).unwrap_or_default(), from) {
                 Ok(0) => break Some(io::ErrorKind::UnexpectedEof.into()),
                 Ok(read) => got += read,
-                // Of a long read nothing comes where one sector of it fails.
+                // One bad sector fails a whole long read, so continue one sector at a time.
                 Err(_) if !by_sector => by_sector = true,
                 Err(error) => break Some(error),
             }
@@ -129,7 +132,7 @@ impl Reader {
         failed
     }
 
-    /// Without it the next start can't open the volume.
+    /// Verifies the superblock, which startup needs to open the volume.
     fn superblock(&mut self) -> io::Result<Look> {
         let range = 0..SUPERBLOCK_BYTES as u64;
         let failed = self.fill(0, SUPERBLOCK_BYTES);
@@ -146,12 +149,12 @@ impl Reader {
 }
 
 impl Volume {
-    /// Where the records of live needles begin that these places hold, and the superblock.
+    /// Returns the offsets of the live needles in these corrupt ranges, and 0 for the superblock.
     pub(super) fn live(&self, flaws: &[Flaw]) -> Vec<u64> {
         let (mut live, mut nameless): (Vec<u64>, Vec<&Range<u64>>) = (Vec::new(), Vec::new());
         for Flaw { range, needle } in flaws {
             let is_live = match needle {
-                // What can't be told counts.
+                // If the lookup fails, assume that the needle is live.
                 Some(needle) => self.holds(needle.key, needle.cookie, range.start).unwrap_or(true),
                 None => {
                     nameless.push(range);
@@ -160,7 +163,7 @@ impl Volume {
             };
             live.extend(is_live.then_some(range.start));
         }
-        // The index is in no order of places: all of it is looked through, once for a window.
+        // The index is not sorted by offset, so scan all of it, once per window.
         if let (Some(first), Some(last)) = (nameless.first(), nameless.last()) {
             let all = first.start..last.end;
             let looked = self.each_place(&mut |place| {

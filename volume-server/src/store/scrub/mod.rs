@@ -1,11 +1,13 @@
-//! Reading every byte of a volume in its turn, so that what rots is found while another copy is whole.
+//! Scrubbing: periodically reads every byte of a volume, to find bit rot while another replica is still
+//! intact.
 //!
-//! A pass follows the records, a step at a time, and compares every sum with what the medium holds. How far it is stands in a small
-//! file beside the volume, written now and then: one that breaks off anywhere goes on from there, and reads a little twice. Which
-//! live needles are damaged stands there too, until they are found whole or the volume is written anew. Damage in what was deleted
-//! costs nobody anything; it is counted. Nothing here writes to the data.
+//! A pass follows the records in steps and verifies every checksum against the disk. It saves its progress in
+//! the scrub file from time to time, so an interrupted pass resumes with little repeated work. The file also
+//! lists the corrupt live needles, until they read correctly again or the volume is rewritten. Corruption in
+//! deleted needles is harmless and only counted. A scrub never writes to the data file.
 //!
-//! A volume that takes appends takes none any more once it is damaged, so that the masters seal it: only what is sealed is mended.
+//! A corrupt writable volume stops accepting appends, so that the masters seal it. Only sealed volumes are
+//! repaired.
 
 mod look;
 
@@ -27,39 +29,37 @@ use super::volume::Volume;
 use crate::limits::SCRUB_NOTE_BYTES;
 use look::{LOOKS, Look, Reader};
 
-/// More than such a file ever has.
+/// Larger than any valid scrub file.
 const SCRUB_BYTES_MAX: u64 = 64 << 10;
 
-/// One pass through a volume, or what was left of it.
+/// One scrub pass over a volume, or the rest of an interrupted one.
 pub struct Pass {
     reader: Reader,
     at: u64,
-    /// Up to here it is written down.
+    /// The progress last saved in the scrub file.
     noted: u64,
-    /// Damaged places that hold no live needle.
+    /// The number of corrupt ranges that hold no live needle.
     harmless: u64,
 }
 
-/// How far a pass is after a step.
+/// The progress of a pass after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scrubbed {
-    /// Bytes that the step has read.
+    /// Bytes read by this step.
     pub bytes: u64,
-    /// All below are done …
+    /// Everything below this offset has been verified.
     pub at: u64,
-    /// … of so many.
+    /// The end of the volume's records.
     pub end: u64,
-    /// It is written down how far it is: a good moment to break off.
+    /// Progress was just saved, so this is a good point to pause.
     pub is_noted: bool,
-    /// There is nothing left to read.
+    /// The pass is finished.
     pub is_over: bool,
 }
 
 impl Store {
-    /// Goes on with the pass through a volume that was broken off, or begins one; `anew`: from the beginning in any case. Blocks.
-    ///
-    /// # Errors
-    /// `NoVolume`, `Broken`; I/O.
+    /// Resumes an interrupted scrub of the volume, or starts one. With `anew`, always starts from the
+    /// beginning. Blocks.
     pub fn scrub(&self, id: VolumeId, anew: bool) -> Result<Pass, ReadError> {
         let volume = self.readable(id)?;
         let at = if anew { 0 } else { volume.scrub.load().at };
@@ -71,7 +71,8 @@ impl Store {
         Ok(Pass { reader, at, noted: at, harmless: 0 })
     }
 
-    /// How many needles of a volume are known to be damaged. The superblock is none: what it says is known.
+    /// The number of needles known to be corrupt. A corrupt superblock is not counted, because it can be
+    /// reconstructed.
     pub fn damaged_needles(&self, id: VolumeId) -> usize {
         let needles = |scrub: &Scrub| scrub.damaged.range(SUPERBLOCK_BYTES as u64..).count();
         self.volume(id).map_or(0, |volume| needles(&volume.scrub.load()))
@@ -79,10 +80,11 @@ impl Store {
 }
 
 impl Pass {
-    /// Reads on for a moment. Blocks.
+    /// Verifies the next window. Blocks.
     ///
     /// # Errors
-    /// Where the disk does not answer at all, or the volume was written anew meanwhile: that says nothing of its needles.
+    /// Fails if the whole disk is unreadable or the volume was rewritten meanwhile. Neither marks any needle
+    /// as corrupt.
     pub fn step(&mut self) -> io::Result<Scrubbed> {
         let volume = self.reader.volume.clone();
         let end = volume.content.read().end;
@@ -120,18 +122,18 @@ impl Pass {
         Ok(scrubbed(self, is_due, false))
     }
 
-    /// Writes down how far it is.
+    /// Saves the progress in the scrub file.
     pub(super) fn note(&mut self) {
         self.reader.volume.change_scrub(|scrub| scrub.at = self.at);
         self.noted = self.at;
     }
 
-    /// Live needles that are known to be damaged.
+    /// The number of live needles known to be corrupt.
     pub fn damaged(&self) -> usize {
         self.reader.volume.scrub.load().damaged.len()
     }
 
-    /// What is known of the volume now, in words.
+    /// Describes the findings so far.
     pub fn result(&self) -> String {
         let harmless = match self.harmless {
             0 => String::new(),
@@ -147,7 +149,8 @@ impl Pass {
 }
 
 impl Reader {
-    /// Enters what a look from `from` on has found. Gives how many damaged places hold no live needle.
+    /// Records the findings for the window at `from`. Returns the number of corrupt ranges that hold no live
+    /// needle.
     fn remember(&self, from: u64, look: &Look) -> u64 {
         let volume = &self.volume;
         let range = from..look.next;
@@ -162,7 +165,8 @@ impl Reader {
         }
         let mut is_news = false;
         volume.change_scrub(|scrub| is_news = scrub.found(&range, damaged));
-        // Not where the volume was written anew meanwhile: what was read may be another file.
+        // `is_news` stays false if the volume was rewritten meanwhile, since the bytes may come from another
+        // file.
         if is_news && needles > 0 {
             volume.shared.meters.corrupt.increment(needles);
             tracing::error!(volume = %volume.id, needles, from, to = look.next, "live needles are damaged");
@@ -175,7 +179,7 @@ impl Reader {
 }
 
 impl Volume {
-    /// Which of its live needles are damaged, in words.
+    /// Describes the volume's corrupt live needles, if any.
     pub(super) fn damage(&self) -> Option<String> {
         let scrub = self.scrub.load();
         let first = scrub.damaged.first()?;
@@ -186,7 +190,7 @@ impl Volume {
         Some(format!("{needles} offset {first}"))
     }
 
-    /// Changes what is known of its scrub. That holds at once, whether it can be written down or not.
+    /// Updates the scrub state. The change takes effect even if it cannot be persisted.
     fn change_scrub(&self, change: impl FnOnce(&mut Scrub)) {
         let _one_at_a_time = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
@@ -204,7 +208,7 @@ impl Volume {
         }
     }
 
-    /// Its superblock can't be read: it takes no appends any more, and is written anew once it is sealed.
+    /// Records a corrupt superblock. The volume accepts no more appends, and is rewritten once it is sealed.
     pub(super) fn lost_superblock(&self) {
         tracing::error!(volume = %self.id, "its superblock is damaged; what it said is known by its state file");
         self.change_scrub(|scrub| {
@@ -212,7 +216,8 @@ impl Volume {
         });
     }
 
-    /// Writes its state anew where the medium has another: it is known here, and without it the next start can't open the volume.
+    /// Rewrites the state file from memory if the copy on disk differs. The next startup cannot open the
+    /// volume without it.
     fn check_state(&self) {
         let _one_at_a_time = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
@@ -227,38 +232,39 @@ impl Volume {
         tracing::error!(volume = %self.id, ?written, "its state file was damaged, and is written anew");
     }
 
-    /// Has it written anew where tombstones have rotted, as long as its index knows what they said: the next start would not.
+    /// Marks the volume for compaction if its journal is corrupt. The index still knows the deletions, but
+    /// would not after a restart.
     fn check_journal(&self) {
         match self.has_journal_rotted(LOOKS) {
-            // Of one that was written anew meanwhile the journal is gone.
+            // A volume that was rewritten meanwhile no longer has this journal.
             Ok(true) if !self.retired.load(Ordering::Acquire) => {
                 self.damaged.store(true, Ordering::Relaxed);
                 self.shared.meters.corrupt.increment(1);
                 tracing::error!(volume = %self.id, "the journal of its deletions is damaged");
             }
             Ok(_) => {}
-            // Its needles are read all the same.
+            // Scrub the needles anyway.
             Err(error) => {
                 tracing::error!(volume = %self.id, %error, "the journal of its deletions can't be opened")
             }
         }
     }
 
-    /// What is deleted is missed by nobody.
+    /// Removes deleted needles from the list of corrupt ones.
     pub(super) fn forget_damage(&self, places: &Places) {
         self.change_scrub(|scrub| {
             places.iter().for_each(|(_, _, slot)| _ = scrub.damaged.remove(&slot.offset))
         });
     }
 
-    /// A reader has met something that can't be read as it was written. The medium itself is asked, and what is damaged is
-    /// remembered, before the reader hears of it: no append is acknowledged behind that.
+    /// Called when a read fails. Verifies the record on disk and records any corruption before the reader
+    /// gets its error, so that no append is acknowledged after that.
     pub(super) async fn met(self: &Arc<Self>, error: &ReadError) {
         let (ReadError::Corrupt { offset, .. } | ReadError::Io { offset, .. }) = *error else { return };
         if self.scrub.load().damaged.contains(&offset) {
             return;
         }
-        // One at a time: many may read the same needle.
+        // Run one check at a time, because many readers may hit the same needle.
         let Some(looking) = Looking::begin(self) else { return };
         let look = move || {
             if let Err(error) = look_at(&looking.0, offset) {
@@ -266,12 +272,12 @@ impl Volume {
             }
             Ok(())
         };
-        // Its end is all that is waited for.
+        // Only completion matters, not the result.
         let _ = self.blocking(look).await;
     }
 }
 
-/// Looks at the record that begins at `offset`, and some behind it.
+/// Verifies the window that begins with the record at `offset`.
 fn look_at(volume: &Arc<Volume>, offset: u64) -> io::Result<()> {
     let end = volume.content.read().end;
     if offset < end {
@@ -282,7 +288,7 @@ fn look_at(volume: &Arc<Volume>, offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Somebody looks at what a reader has met.
+/// A guard that is held while a failed read is being checked.
 struct Looking(Arc<Volume>);
 
 impl Looking {
@@ -298,14 +304,14 @@ impl Drop for Looking {
     }
 }
 
-/// What was written down of a volume's scrub. What can't be used is done without: then all is read again.
+/// Loads the scrub file. An unusable one is ignored, and the scrub starts from the beginning.
 pub(super) fn load(disk: &dyn Disk, paths: &VolumePaths, block: &Superblock) -> Scrub {
     let (volume, incarnation) = (block.volume, block.incarnation);
     let unusable = match read_file(disk, &paths.scrub, SCRUB_BYTES_MAX) {
         Ok(None) => None,
         Ok(Some(bytes)) => match Scrub::decode(&bytes, volume, incarnation) {
             Ok(scrub) => return scrub,
-            // The volume was written anew since.
+            // The volume has been rewritten since.
             Err(ScrubError::Foreign) => None,
             Err(error) => Some(error.to_string()),
         },
