@@ -1,4 +1,4 @@
-//! Volumes that servers have and the masters know nothing of: entered in the map when an operator says so.
+//! Volume adoption: at an operator's request, adds volumes that servers hold to the volume map.
 
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
@@ -11,41 +11,41 @@ use crate::limits::{STATUS_VOLUMES_MAX, VOLUMES_ADOPTED_AT_ONCE};
 use crate::plan::{Adoption, AdoptionPlan, View, adoptions, merges, pass_over};
 use crate::state::{Command, Refusal};
 
-/// What was entered, or would be.
+/// The result of an adoption or of its dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Adopted {
-    /// Volumes.
+    /// Number of volumes adopted.
     pub volumes: usize,
-    /// The first of them.
+    /// Ids of the adopted volumes, up to `STATUS_VOLUMES_MAX`.
     pub first: Vec<VolumeId>,
-    /// Needles in all of them.
+    /// Total needles in the adopted volumes.
     pub needles: u64,
-    /// Bytes of one copy of each.
+    /// Total size, counting one replica of each volume.
     pub size_bytes: u64,
-    /// Those with fewer copies than they should have.
+    /// Number of adopted volumes that are under-replicated.
     pub lacking: usize,
-    /// Volumes that are left alone.
+    /// Number of volumes skipped.
     pub left: usize,
-    /// The first of them, each with the reason, for people.
+    /// The first skipped volumes, each with a human-readable reason.
     pub left_first: Vec<(VolumeId, String)>,
-    /// Whether there are more than are entered at once: asked again, the next are.
+    /// Whether more volumes remain than one call adopts. Repeat the call to adopt them.
     pub more: bool,
-    /// Volume servers that have said what they have.
+    /// Number of volume servers that have reported their volumes.
     pub servers: usize,
-    /// Where those are that have spoken to these masters before and are not heard now.
+    /// Addresses of known volume servers that are not reporting now.
     pub silent: Vec<String>,
 }
 
-/// Why no volume was entered, or not all.
+/// Why an adoption failed or was incomplete.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader hears the volume servers")]
     NotLeader,
-    /// Somebody else has asked for it.
+    /// Another adoption is in progress.
     #[error("volumes are being entered in the map already: ask again when that is done")]
     Busy,
-    /// It could not be recorded. What was entered before stays; it may be asked for again.
+    /// A map change failed. Volumes adopted before it stay in the map, and the call can be repeated.
     #[error("the volumes could not be entered in the map")]
     Change(#[from] ChangeError),
 }
@@ -54,7 +54,7 @@ impl From<AdoptError> for Failure {
     fn from(error: AdoptError) -> Self {
         let code = match &error {
             AdoptError::NotLeader => ErrorCode::NotLeader,
-            // Not `Unavailable`: no other master could do it.
+            // Not `Unavailable`, because trying another master would not help.
             AdoptError::Busy => ErrorCode::Overloaded,
             AdoptError::Change(_) => ErrorCode::Unavailable,
         };
@@ -83,8 +83,9 @@ fn summary(view: &View<'_>, plan: &AdoptionPlan) -> Adopted {
 }
 
 impl MasterCore {
-    /// Enters the volumes in the map that servers have and these masters know nothing of, or with `dry_run` says which those are.
-    /// Repeatable: what came since is entered then. With `merge` instead: what servers hold under the numbers of volumes of which they are no members.
+    /// Adds the volumes that servers report but the map does not contain, or with `dry_run` only lists them.
+    /// A repeated call adds those reported since. With `merge`, it instead merges replicas that non-members
+    /// hold under the ids of existing volumes.
     ///
     /// # Errors
     /// See [`AdoptError`].
@@ -93,11 +94,13 @@ impl MasterCore {
         if dry_run {
             return Ok(summary);
         }
-        // Of a volume that is not in the map two plans may each enter another copy, as if that was all of it. What the second adds would not be
-        // marked as what may be another volume.
+        // Two concurrent adoptions could each add a different replica of the same id as if it were the
+        // complete volume. The second replica might belong to another volume, but would not be marked as
+        // mixed.
         let _one_at_a_time = self.adopting.try_lock().map_err(|_| AdoptError::Busy)?;
-        // Before anything else: no volume is entered whose id may still be given. Most often that was done when its server came, and this changes
-        // nothing. It is proposed all the same: what stands before it in the log is in the map then, also of an adoption whose caller has gone.
+        // Skip past the reported ids first, so that an adopted id can never be assigned again. This usually
+        // happened when the server connected. The command is proposed anyway as a barrier: afterwards the map
+        // reflects all earlier log entries, including those of a cancelled adoption.
         let passed_over = passed_over.unwrap_or(Command::PassOver { upto: VolumeId(0) });
         self.change_unless_passed(&passed_over).await?;
         let (plan, summary, _) = self.adoptable(merge)?;
@@ -111,7 +114,8 @@ impl MasterCore {
         Ok(summary)
     }
 
-    /// What would be entered now, the same for people, and what leaves out the ids that servers have.
+    /// Returns the current adoption plan, its summary, and the command that skips past the reported ids, if
+    /// one is needed.
     fn adoptable(&self, merge: bool) -> Result<(AdoptionPlan, Adopted, Option<Command>), AdoptError> {
         if !self.leads() {
             return Err(AdoptError::NotLeader);
@@ -123,7 +127,8 @@ impl MasterCore {
         Ok((plan, summary, pass_over(&view)))
     }
 
-    /// Somebody else may have been faster, or have forgotten a server just now. That keeps no other volume from being entered.
+    /// Applies `command`, ignoring refusals caused by a concurrent change or a just-forgotten server, so that
+    /// the other volumes are still adopted.
     async fn change_unless_passed(&self, command: &Command) -> Result<(), ChangeError> {
         match self.change(command).await {
             Ok(_) | Err(ChangeError::Refused(Refusal::Passed | Refusal::UnknownNode)) => Ok(()),

@@ -1,4 +1,4 @@
-//! The master that is left of a group for good goes on alone. See [`hay_consensus::go_on_alone`].
+//! Forced recovery of one surviving master after quorum loss. See [`hay_consensus::go_on_alone`].
 
 use std::path::Path;
 
@@ -10,10 +10,11 @@ use crate::error::{ChangeError, StartError};
 use crate::machine::Machine;
 use crate::state::Command;
 
-/// Has the master in `dir`, which must not run, be the only one of its group; without `random` it only says what that would mean.
-/// Repeatable.
+/// Makes the stopped master in `dir` the only member of its group. If `random` is `None`, only reports what
+/// would change. Safe to repeat.
 ///
-/// The others may have made, sealed and repaired volumes of which it knows nothing: see [`Command::GoOn`].
+/// The lost masters may have created, sealed and repaired volumes without this one's knowledge; see
+/// [`Command::GoOn`].
 ///
 /// # Errors
 /// See [`StartError`].

@@ -1,4 +1,4 @@
-//! What a master is started with.
+//! Configuration and dependencies of a master.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,27 +13,28 @@ use hay_proto::rpc::credential::ClusterKey;
 
 use crate::plan::Policy;
 
-/// What a master must be told.
+/// Configuration of one master.
 #[derive(Debug, Clone)]
 pub struct MasterConfig {
-    /// Its own directory.
+    /// The master's data directory.
     pub dir: PathBuf,
-    /// Where other masters will reach it.
+    /// The address at which other masters reach it.
     pub address: String,
-    /// What acknowledged means.
+    /// Whether the log is synced before a change is acknowledged.
     pub durability: Durability,
-    /// Servers that hold a new volume; `None` leaves what is set.
+    /// Number of replicas for new volumes. `None` keeps the cluster's current setting.
     pub replicas: Option<u8>,
-    /// The numbers that plans go by.
+    /// Planning parameters.
     pub policy: Policy,
-    /// Entries between two snapshots.
+    /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
-    /// The least and the greatest time that it waits for a leader; `None`: by its place among the addresses.
+    /// Minimum and maximum election timeout. If `None`, the range depends on this master's position in the
+    /// peer list.
     pub election: Option<(Duration, Duration)>,
 }
 
 impl MasterConfig {
-    /// The only master, in `dir`.
+    /// Configures a standalone master in `dir`.
     pub fn sole(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -47,22 +48,21 @@ impl MasterConfig {
     }
 }
 
-/// What a master needs from outside.
+/// External dependencies of a master.
 pub struct MasterDeps {
-    /// Where its directory is.
+    /// The disk that holds its directory.
     pub disk: SharedDisk,
-    /// Time.
     pub clock: SharedClock,
-    /// Names the cluster, and signs write leases.
+    /// Identifies the cluster and signs write leases.
     pub key: Arc<ClusterKey>,
 }
 
-/// How a master reaches the others.
+/// How a master reaches the other masters.
 pub struct MasterNetwork {
-    /// The static list: the addresses of all masters that the group is formed with, this one's too.
+    /// Addresses of all initial masters, including this one.
     pub peers: Vec<String>,
-    /// Draws ids, and pauses.
+    /// Source of random ids and backoff jitter.
     pub random: SharedRandom,
-    /// Carries messages to the others.
+    /// Sends Raft messages to the other masters.
     pub transport: SharedTransport,
 }

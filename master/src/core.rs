@@ -1,4 +1,4 @@
-//! The master's core: what its handlers and its duties share.
+//! Master startup, and the state shared by request handlers and the background task.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -31,7 +31,7 @@ use crate::state::{Command, Configuration, Outcome, Part, State, Volume};
 pub struct Master;
 
 impl Master {
-    /// Opens or makes the master in `config.dir`, and waits until it leads.
+    /// Opens or creates a standalone master in `config.dir`, and waits until it is the leader.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -39,7 +39,7 @@ impl Master {
         config: MasterConfig,
         deps: MasterDeps,
     ) -> BoxFuture<'static, Result<Arc<MasterCore>, StartError>> {
-        // Boxed: what runs from here is compiled with this crate, and not anew with every program that starts one.
+        // Box the future, so that it is compiled once in this crate instead of in every crate that calls it.
         Box::pin(Self::lead(config, deps))
     }
 
@@ -59,9 +59,9 @@ impl Master {
         Ok(core)
     }
 
-    /// Opens or makes a master that others reach. With no peer but itself it forms its group alone and comes back when it
-    /// leads; with peers it comes back at once: add [`MasterCore::group`] to the process's
-    /// [`hay_consensus::RaftEndpoint`], and it finds the others.
+    /// Opens or creates a master that other masters can reach. Without other peers, it bootstraps a group
+    /// alone and returns once it is the leader. With peers, it returns immediately. Add [`MasterCore::group`]
+    /// to the process's [`hay_consensus::RaftEndpoint`] so that the masters can find each other.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -121,10 +121,10 @@ fn assemble(config: &MasterConfig, deps: MasterDeps, shared: SharedState, group:
     core
 }
 
-/// What is wrong with each copy of a mixed volume.
+/// The problem text shown for each replica of a mixed volume.
 const MIXED: &str = "it may hold what no other has: it stays until all hold the same";
 
-/// What is wrong with one copy of a volume, in words.
+/// Describes a replica's problem for operators, if it has one.
 fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
     let damage = (report.damaged > 0).then(|| {
         let needles = match report.damaged {
@@ -146,27 +146,27 @@ fn page_size(limit: usize) -> usize {
 
 /// A running master. Implements the generated service trait.
 pub struct MasterCore {
-    /// For streams that outlive the call which opened them.
+    /// Lets streams keep a reference after the call that opened them returns.
     pub(crate) this: Weak<MasterCore>,
     pub(crate) group: Group,
     pub(crate) shared: SharedState,
     pub(crate) live: Mutex<Live>,
-    /// The term in which what is live was heard. Locked before everything else.
+    /// The term in which `live` was collected. Lock this before any other lock.
     pub(crate) led: Mutex<Option<u64>>,
-    /// Counts what may change a plan or a lease: whoever waits looks again.
+    /// Incremented on every event that may change a plan or a lease, to wake waiting tasks.
     pub(crate) news: watch::Sender<u64>,
     pub(crate) closing: watch::Sender<bool>,
     pub(crate) clock: SharedClock,
     pub(crate) key: Arc<ClusterKey>,
     pub(crate) policy: Policy,
-    /// What the configuration asks for; set by whoever leads.
+    /// The configured replica count. This master records it in the map when it becomes the leader.
     replicas: Option<u8>,
-    /// What the cluster had instead when this master began to lead.
+    /// The cluster's previous replica count, if this master changed it on becoming the leader.
     pub(crate) replaced: Mutex<Option<u8>>,
     pub(crate) durability: Durability,
-    /// Locked after the state and what is live.
+    /// Lock this after the state and `live`.
     pub(crate) lacking: Mutex<Lacking>,
-    /// Held from the plan to the last command while volumes are entered that servers had.
+    /// Serializes adoptions. Held from planning until the last command.
     pub(crate) adopting: tokio::sync::Mutex<()>,
     turn: AtomicUsize,
     duties: Mutex<Option<JoinHandle<()>>>,
@@ -177,12 +177,12 @@ impl MasterCore {
         View { state, live, now: self.clock.monotonic(), policy: &self.policy }
     }
 
-    /// The group, for the endpoint that other masters reach, and for changing its members.
+    /// The Raft group, for registering with the endpoint and for membership changes.
     pub fn group(&self) -> &Group {
         &self.group
     }
 
-    /// Records what this master's configuration asks for, where the cluster has something else.
+    /// Records this master's configured replica count if it differs from the cluster's.
     pub(crate) async fn configure(&self) -> Result<(), ChangeError> {
         let (before, is_new) = {
             let state = self.shared.state.read();
@@ -190,7 +190,7 @@ impl MasterCore {
         };
         if let Some(replicas) = self.replicas.filter(|replicas| *replicas != before) {
             self.change(&Command::Configure(Configuration { replicas })).await?;
-            // At first there is nothing that anybody has set.
+            // A new cluster only has the default, so there is nothing to warn about.
             if !is_new {
                 tracing::warn!(
                     replicas,
@@ -205,9 +205,11 @@ impl MasterCore {
         Ok(())
     }
 
-    /// Whether this master leads and has caught up. Whoever meets a new leadership first begins it: what servers and writers said
-    /// to an earlier one is forgotten before anybody is heard, and not after the first ones were. So neither the state nor what
-    /// is live may be locked.
+    /// Whether this master is the leader and has caught up.
+    ///
+    /// The first call in a new term discards the soft state of earlier terms. Doing it here ensures that the
+    /// reset happens before the first new report, not after. The caller must not hold the state lock or the
+    /// `live` lock.
     pub fn leads(&self) -> bool {
         let mut led = self.led.lock();
         let term = *self.group.leading().borrow();
@@ -215,14 +217,14 @@ impl MasterCore {
             let version = self.shared.state.read().version;
             let mut live = self.live.lock();
             live.begin(self.clock.monotonic());
-            // Who reports hears then what the map says; so nobody has missed anything.
+            // Each server receives the current map when it reports, so earlier changes need not be sent.
             live.tell(version);
             *self.lacking.lock() = Lacking::default();
         }
         term.is_some()
     }
 
-    /// Makes a change durable on a majority.
+    /// Commits a command to the volume map durably on a quorum.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -238,11 +240,12 @@ impl MasterCore {
         self.news.send_modify(|count| *count = count.wrapping_add(1));
     }
 
-    /// A short list of writable volumes with a token. What the caller could not write to is left out; where that
-    /// leaves a class without any, others are made, and waited for a little.
+    /// Issues a write lease: a short list of writable volumes with a signed token. Excludes the volumes in
+    /// `avoid`, which the caller failed to write to. If that leaves a size class without a volume, waits
+    /// briefly for new ones to be created.
     ///
     /// # Errors
-    /// See [`LeaseError`]. A lease that covers one class only is no error.
+    /// See [`LeaseError`]. A lease that covers only one class is not an error.
     pub async fn lease_write(&self, avoid: &[VolumeId]) -> Result<WriteLease, LeaseError> {
         if avoid.len() > VOLUMES_AVOIDED_MAX {
             return Err(LeaseError::TooMany(avoid.len()));
@@ -266,7 +269,7 @@ impl MasterCore {
                     self.suspect(avoid);
                 }
                 tokio::select! {
-                    // The sender lives as long as self.
+                    // Cannot fail, because the sender lives as long as `self`.
                     _ = news.changed() => {}
                     changed = leading.changed() => if changed.is_err() { return Err(LeaseError::NotLeader) },
                 }
@@ -276,7 +279,7 @@ impl MasterCore {
             Ok(volumes) => volumes?,
             Err(_) => self.leasable(avoid, turn),
         };
-        // Another may lead by now, and what this master knows be out of date.
+        // Leadership may have changed during the wait, which would make the selection stale.
         if !self.leads() {
             return Err(LeaseError::NotLeader);
         }
@@ -293,7 +296,7 @@ impl MasterCore {
         select(&self.view(&state, &live), avoid, turn)
     }
 
-    /// Volumes that a writer can't use don't count as ready for a while, so that others are made.
+    /// Temporarily stops counting the volumes in `avoid` as ready, so that replacements are created.
     fn suspect(&self, avoid: &[VolumeId]) {
         let now = self.clock.monotonic();
         let known: Vec<VolumeId> = {
@@ -320,7 +323,7 @@ impl MasterCore {
         WriteLease { token: token.sign(&self.key), volumes, ttl: WRITE_LEASE_TTL }
     }
 
-    /// The named volumes, those that there are.
+    /// Looks up volumes by id, omitting those that are not in the map.
     ///
     /// # Errors
     /// See [`MapError`].
@@ -332,13 +335,14 @@ impl MasterCore {
         let (state, live) = (self.shared.state.read(), self.live.lock());
         let found = ids.iter().filter_map(|id| state.volumes.get(id).map(|volume| (*id, volume)));
         let volumes = found.map(|(id, volume)| self.describe(&state, &live, id, volume)).collect();
-        // Who does not find a volume up to this id takes it for one that was dropped.
+        // Clients treat a missing volume with an id up to `last_given` as dropped, so return 0 unless that is
+        // certain.
         let are_known = ids.iter().all(|id| state.volumes.contains_key(id) || state.is_gone(*id));
         let last_given = VolumeId(if are_known { state.last_volume } else { 0 });
         Ok(MapPage { volumes, version: state.version, more: false, last_given })
     }
 
-    /// A page of the whole map in the order of ids; `limit` 0 takes the usual.
+    /// Returns a page of the volume map in id order. A `limit` of 0 selects the default page size.
     ///
     /// # Errors
     /// See [`MapError`].
@@ -347,20 +351,22 @@ impl MasterCore {
         Ok(self.page(after, limit))
     }
 
-    /// The same as this master has it, which nobody confirms: for readers while no majority answers. What is out of date in
-    /// it is harmless to them.
+    /// Like `map`, but returns this master's local copy without a quorum check. Readers use it when there is
+    /// no quorum, because stale locations are harmless to them.
     ///
     /// # Errors
-    /// `Nothing`: one that has just come may know of no volume yet, which is no answer.
+    /// Returns `Nothing` if the local map is empty. A master that has just joined may not know any volume
+    /// yet.
     pub fn map_as_it_stands(&self, after: VolumeId, limit: usize) -> Result<MapPage, MapError> {
         let page = self.page(after, limit);
         if page.version == 0 { Err(MapError::Nothing) } else { Ok(page) }
     }
 
-    /// A page of the sealed volumes that lack copies or whose copies differ, in the order of ids; `limit` 0 takes the usual.
+    /// Returns a page of the sealed volumes that are under-replicated or divergent, in id order. A `limit` of
+    /// 0 selects the default page size.
     ///
     /// # Errors
-    /// `NotLeader`: no other master hears the volume servers.
+    /// Returns `NotLeader` on a follower, because only the leader receives heartbeats.
     pub fn map_of_lacking(&self, after: VolumeId, limit: usize) -> Result<MapPage, MapError> {
         if !self.leads() {
             return Err(MapError::NotLeader);
@@ -385,8 +391,9 @@ impl MasterCore {
         MapPage { volumes, version: state.version, more, last_given }
     }
 
-    /// What changed after `version`, oldest change first: at most a page. Its own version is the one up to which it tells all: that of
-    /// the map where nothing is left, also if nothing is told, as of volumes that are gone.
+    /// Returns up to one page of the volumes changed after `version`, oldest change first. The page contains
+    /// all changes up to its own version. On the last page that is the map's version, even if the page is
+    /// empty, for example because volumes were only dropped.
     pub fn changes(&self, version: u64) -> MapPage {
         let (state, live) = (self.shared.state.read(), self.live.lock());
         let mut changed = state.changed_after(version);
@@ -400,8 +407,8 @@ impl MasterCore {
         MapPage { volumes, version, more, last_given: VolumeId(state.last_volume) }
     }
 
-    /// Does to a sealed volume what `plan` says ([`crate::plan::repair`], [`crate::plan::give_up`]), or with `dry_run` says what
-    /// would be done.
+    /// Runs `plan` ([`crate::plan::repair`] or [`crate::plan::give_up`]) for a sealed volume and commits the
+    /// result. With `dry_run`, only returns the plan.
     ///
     /// # Errors
     /// See [`RepairError`].
@@ -436,7 +443,8 @@ impl MasterCore {
                 false => Command::Fill { volume: id, epoch, target, replaces },
             };
             self.change(&command).await?;
-            // Each step raises it by one; whoever came in between makes the next step fail, and the whole is asked again.
+            // Each step raises the epoch by one. A concurrent change makes the next step fail, and the caller
+            // must then repeat the repair.
             epoch = Epoch(epoch.0.saturating_add(1));
         }
         self.tell();
@@ -445,7 +453,7 @@ impl MasterCore {
 
     pub(crate) fn describe(&self, state: &State, live: &Live, id: VolumeId, volume: &Volume) -> VolumeInfo {
         let now = self.clock.monotonic();
-        // Only who leads hears the servers. Another calls none of them dead.
+        // Only the leader receives heartbeats, so a follower reports every server as alive.
         let leads = self.group.leading().borrow().is_some();
         let reports = || volume.members.iter().filter_map(|member| live.report(member.node, id, now));
         let view = self.view(state, live);
@@ -485,12 +493,12 @@ impl MasterCore {
         }
     }
 
-    /// Its state, for inspection.
+    /// The replicated state, for inspection.
     pub fn state(&self) -> Arc<RwLock<State>> {
         self.shared.state.clone()
     }
 
-    /// Ends streams and duties, finishes what is proposed, and closes the directory.
+    /// Ends the streams and the background task, finishes pending proposals and closes the directory.
     pub async fn shutdown(&self) {
         self.closing.send_replace(true);
         let duties = self.duties.lock().take();

@@ -1,4 +1,5 @@
-//! What a leading master does on its own: looks at state and reports whenever either changes, and acts.
+//! The leader's background task. It replans whenever the state or the servers' reports change, and executes
+//! the plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +15,17 @@ use crate::mixed::Tended;
 use crate::plan::{decide, even_out};
 use crate::state::{Command, Outcome};
 
-/// After a change that was refused or failed, so that a stubborn fault does not spin.
+/// Delay after a rejected or failed change, so that a persistent fault does not cause a busy loop.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until the master closes. The one task that decides: no two plans meet.
+/// Runs until the master shuts down. This single task does all automatic planning, so its plans never
+/// conflict.
 pub(crate) async fn run(core: Arc<MasterCore>) {
     let mut closing = core.closing.subscribe();
     let mut news = core.news.subscribe();
     let mut leading = core.group.leading();
-    // A leadership that is there already has begun with the master itself; only its configuration is not recorded yet.
+    // A term that is already current started with the master itself. Only the configuration remains to be
+    // recorded.
     let mut led = *leading.borrow_and_update();
     let mut configured = false;
     let mut measured = core.clock.monotonic();
@@ -36,11 +39,11 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
             turns.clear();
             tended = Tended::default();
             if term.is_none() {
-                // The next leader tells them; an old figure here would stand for ever.
+                // The next leader reports these metrics. Stale values here would never be updated.
                 MasterCore::forget_figures();
             }
         }
-        // Begins the leadership, where nobody was heard in it yet.
+        // Resets the soft state if this is the first call in a new term.
         core.leads();
         if term.is_some() && !configured {
             match core.configure().await {
@@ -62,7 +65,7 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
                     complete(&core, uneven, &mut turns).await;
                     core.tend_mixed(&mut tended).await;
                 }
-                // What plans have to do comes first, and then some more volumes.
+                // The survey is unfinished. Wake the loop to run the planner first and then continue.
                 None => core.tell(),
             }
         }
@@ -70,7 +73,7 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
             _ = closing.wait_for(|closing| *closing) => return,
             _ = news.changed() => {}
             changed = leading.changed() => if changed.is_err() { return },
-            // Time alone changes plans too: a command that was not followed, a server that fell silent.
+            // Plans also depend on time: a command can go unanswered, or a server can fall silent.
             () = tokio::time::sleep(HEARTBEAT_EVERY) => {}
         }
         let now = core.clock.monotonic();
@@ -80,12 +83,12 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
     }
 }
 
-/// How often copies of a volume were completed from the others since this master leads.
+/// Number of automatic catch-up repairs started for each volume in the current term.
 type Turns = BTreeMap<VolumeId, usize>;
 
-/// Has copies complete each other that have held different needles for long, or of which one has less than it had. Most often that is what an append has left which
-/// failed on one of them: nobody was told that it is stored, and nobody has to look at it. Each copy has one turn. Where they differ
-/// after that people are told.
+/// Starts catch-up repairs for volumes whose replicas have differed for a long time, or where one has lost
+/// data. The usual cause is an append that failed on one replica. It was never acknowledged, so it needs no
+/// operator. Each replica gets one attempt, and differences that remain are shown in the status.
 async fn complete(core: &MasterCore, uneven: Vec<VolumeId>, turns: &mut Turns) {
     for id in uneven {
         let copies = core.shared.state.read().volumes.get(&id).map_or(0, |volume| volume.members.len());
@@ -108,9 +111,10 @@ async fn complete(core: &MasterCore, uneven: Vec<VolumeId>, turns: &mut Turns) {
     }
 }
 
-/// Decides and acts until there is nothing left to propose.
+/// Plans and executes until there is nothing left to propose.
 async fn act(core: &MasterCore) {
-    // Asked each time: a proposal may outlast the leadership, and what an earlier one heard counts no more.
+    // Recheck on each iteration, because a proposal can outlast the term, and reports from an earlier term
+    // are invalid.
     while core.leads() {
         let (plan, version) = {
             let (state, live) = (core.shared.state.read(), core.live.lock());
@@ -125,7 +129,7 @@ async fn act(core: &MasterCore) {
         if plan.commands.is_empty() {
             return;
         }
-        // Together: they share a log entry.
+        // Propose the commands concurrently, so that they share a log entry.
         let mut failed = false;
         for (command, outcome) in
             plan.commands.iter().zip(join_all(plan.commands.iter().map(|c| core.change(c))).await)

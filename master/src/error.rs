@@ -1,4 +1,4 @@
-//! What can go wrong in a master.
+//! Error types of the master.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
@@ -9,74 +9,74 @@ use hay_consensus::{ProposeError, ReadError};
 use crate::plan::{Irreparable, Shortage};
 use crate::state::{DecodeError, Refusal};
 
-/// Why a master did not start.
+/// Why a master failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its group did not start.
+    /// The Raft group failed to start.
     #[error("the masters' group did not start")]
     Group(#[from] hay_consensus::StartError),
-    /// A first setting could not be made.
+    /// The initial configuration could not be recorded.
     #[error("the masters' configuration could not be set")]
     Configure(#[from] ChangeError),
 }
 
-/// Why a change of the masters' state was not made.
+/// Why a change to the masters' state failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// The group refused it or stopped.
+    /// The Raft group rejected the proposal or stopped.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The command could not be written down.
+    /// The command could not be encoded.
     #[error("the command could not be encoded")]
     Encode(#[from] postcard::Error),
-    /// The answer can't be read.
+    /// The state machine's reply could not be decoded.
     #[error("the answer of the masters' state can't be read")]
     Answer(#[from] DecodeError),
-    /// The state did not allow it.
+    /// The state machine rejected the command.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
 
-/// Why a heartbeat stream ends.
+/// Why a heartbeat stream was closed.
 #[derive(Debug, thiserror::Error)]
 pub enum HeartbeatError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader takes the heartbeats")]
     NotLeader,
-    /// Another cluster's server.
+    /// The server belongs to another cluster.
     #[error(
         "the volume server belongs to cluster {0}, this master to another: give it the right address or directory"
     )]
     OtherCluster(ClusterId),
-    /// A server that speaks for another.
+    /// The report's node id differs from the caller's credential.
     #[error("the caller is {peer}, but reports as {node}")]
     OtherNode {
-        /// Whose credential it has.
+        /// The id in the credential.
         peer: NodeId,
-        /// Whose report it is.
+        /// The id in the report.
         node: NodeId,
     },
-    /// The server changed its name within a stream.
+    /// The server changed its id within one stream.
     #[error("a heartbeat stream speaks for one volume server; open another for {0}")]
     SecondNode(NodeId),
-    /// Another process with the same id reports at the same time.
+    /// Another process with the same id is already reporting.
     #[error(
         "volume server {node} reports already, from {address}: two processes have one id; is a directory a copy of another's? \
          Stop one of them, and give it a directory of its own"
     )]
     Twin {
-        /// Whose id.
+        /// The duplicate id.
         node: NodeId,
-        /// Where the one is that was first.
+        /// The address of the process that connected first.
         address: String,
     },
-    /// Too much in one message.
+    /// The report lists too many volumes.
     #[error("{0} volumes in one report; at most {HEARTBEAT_VOLUMES_MAX}")]
     TooMany(usize),
-    /// Another stream speaks for the server now.
+    /// A newer stream from the same server has replaced this one.
     #[error("another stream speaks for this volume server now")]
     Replaced,
-    /// The server could not be entered.
+    /// The server could not be registered.
     #[error("the volume server could not be registered")]
     Register(#[from] ChangeError),
 }
@@ -101,18 +101,18 @@ impl From<HeartbeatError> for Failure {
 /// Why no write lease was granted.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader grants write leases")]
     NotLeader,
-    /// More than anybody avoids.
+    /// The `avoid` list is too long.
     #[error("{0} volumes to avoid; at most {VOLUMES_AVOIDED_MAX}")]
     TooMany(usize),
-    /// Nothing can be written to.
+    /// No volume is writable.
     #[error("{}", describe(.0))]
     Short(Shortage),
 }
 
-/// In words, what keeps writers from getting volumes.
+/// Explains to operators why no writable volume is available.
 pub(crate) fn describe(shortage: &Shortage) -> String {
     match shortage {
         Shortage::NoServers => "no volume server has reported yet".to_owned(),
@@ -161,16 +161,16 @@ impl From<LeaseError> for Failure {
     }
 }
 
-/// Why a volume is not repaired.
+/// Why a repair was not started.
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader repairs volumes")]
     NotLeader,
-    /// It can't be, as things are.
+    /// The volume cannot be repaired in its current state.
     #[error("volume {0} can't be repaired: {1}")]
     Irreparable(VolumeId, Irreparable),
-    /// It could not be begun.
+    /// The map change that starts the repair failed.
     #[error("the repair could not be begun")]
     Change(#[from] ChangeError),
 }
@@ -180,7 +180,7 @@ impl From<RepairError> for Failure {
         let code = match &error {
             RepairError::NotLeader => ErrorCode::NotLeader,
             RepairError::Irreparable(_, Irreparable::Unknown) => ErrorCode::NotFound,
-            // Asked again as it is, it would be refused again.
+            // An identical retry would be rejected again.
             RepairError::Irreparable(
                 _,
                 Irreparable::NotSealed
@@ -196,19 +196,19 @@ impl From<RepairError> for Failure {
     }
 }
 
-/// Why the map can't be read here.
+/// Why a read of the volume map failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MapError {
-    /// The group can't say that this is the newest.
+    /// The linearizable read could not be confirmed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// Only the leader can say it.
+    /// Only the leader can answer this query.
     #[error("this master does not lead; the leader knows which volumes lack copies")]
     NotLeader,
-    /// It has no map.
+    /// This master's map is still empty.
     #[error("this master knows of no volume yet")]
     Nothing,
-    /// Too many at once.
+    /// The request names too many volumes.
     #[error("{0} volumes asked for; at most {RPC_BATCH_ITEMS_MAX}")]
     TooMany(usize),
 }

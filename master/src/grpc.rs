@@ -1,4 +1,4 @@
-//! The generated service over the core. Wire types stop here.
+//! The master's gRPC service. Wire types do not leave this module.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,8 @@ impl master_server::Master for MasterCore {
         let core = self.shared_self()?;
         let (session, commands) = Session::new(core.clone(), peer);
         let (failures, failed) = mpsc::channel(1);
-        // A task of its own: the stream outlives this call, and in one process it would run on the caller's task.
+        // Use a separate task, because the stream outlives this call. In a single process it would otherwise
+        // run on the caller's task.
         tokio::spawn(listen(core, session, request.into_inner(), failures));
         Ok(Response::new(Box::pin(command_stream(self, commands, failed))))
     }
@@ -78,14 +79,15 @@ impl master_server::Master for MasterCore {
         &self,
         request: Request<v1::WatchVolumeMapRequest>,
     ) -> Result<Response<Self::WatchVolumeMapStream>, Status> {
-        // What a follower knows of servers is nothing.
+        // A follower has no information about the servers.
         if !self.leads() {
             let text = "this master does not lead; the leader tells of the map's changes";
             return Err(self.refuse(Failure::new(ErrorCode::NotLeader, text)));
         }
         let asked = request.into_inner().after_version;
         let now = *self.shared.version.borrow();
-        // 0 asks for changes from now on; a version that is not reached yet is another master's or another cluster's.
+        // 0 means changes from now on. A version ahead of this map came from another master or cluster, and
+        // is treated the same way.
         let from = if asked == 0 || asked > now { now } else { asked };
         Ok(Response::new(Box::pin(changes(self.shared_self()?, from))))
     }
@@ -169,7 +171,7 @@ impl master_server::Master for MasterCore {
 }
 
 impl MasterCore {
-    /// The status of a failure. One that says that this master does not lead names who does, where that is known.
+    /// Converts a failure to a gRPC status. A "not leader" status includes the leader's address, if known.
     fn refuse(&self, failure: Failure) -> Status {
         let leader = (failure.code == ErrorCode::NotLeader).then(|| self.group.leader_address()).flatten();
         let status = to_status(failure);
@@ -185,7 +187,7 @@ impl MasterCore {
     }
 }
 
-/// Hears reports until the server ends the stream, fails, or the master closes.
+/// Processes reports until the stream ends, an error occurs or the master shuts down.
 async fn listen(
     core: Arc<MasterCore>,
     mut session: Session,
@@ -198,7 +200,7 @@ async fn listen(
         let report = tokio::select! {
             report = reports.message() => report,
             _ = closing.wait_for(|closing| *closing) => return,
-            // A client half that went away: nobody reads the commands any more.
+            // The client has dropped the command stream.
             () = failures.closed() => return,
             _ = leading.wait_for(Option::is_none) => Err(core.refuse(Failure::new(ErrorCode::NotLeader, "this master leads no more"))),
         };
@@ -214,14 +216,14 @@ async fn listen(
         };
         if let Err(status) = heard {
             tracing::info!(message = status.message(), "a heartbeat stream ends");
-            // Whoever reads the commands may be gone.
+            // The command stream may already be closed.
             let _ = failures.try_send(status);
             return;
         }
     }
 }
 
-/// Commands as they come; a failure of the listener ends them, as does the master's closing.
+/// The stream of commands to a volume server. It ends when `listen` fails or the master shuts down.
 fn command_stream(
     core: &MasterCore,
     commands: mpsc::Receiver<Down>,
@@ -243,7 +245,7 @@ fn command_stream(
                 Ok(Some(down)) => {
                     Some((Ok(wire_command(down, lease_key)), (commands, Some(failed), closing)))
                 }
-                // The listener has ended: with a failure, or as the server ended its half.
+                // `listen` has ended, either with an error or because the server closed its side.
                 Ok(None) => {
                     let status = failed.recv().await?;
                     Some((Err(status), (commands, None, closing)))
@@ -254,7 +256,7 @@ fn command_stream(
     })
 }
 
-/// Changes of the map after `from`, for as long as the master leads.
+/// Streams map changes after version `from` while this master is the leader.
 fn changes(
     core: Arc<MasterCore>,
     from: u64,
@@ -270,7 +272,7 @@ fn changes(
                 reached = version.wait_for(|version| *version > from) => if reached.is_err() { return None },
             }
             let page = core.changes(from);
-            // Also where there is nothing to tell: the same change would be looked at for ever.
+            // Advance even if the page is empty, or the loop would see the same change forever.
             from = page.version;
             if !page.volumes.is_empty() {
                 return Some((page, (core, version, closing, from)));

@@ -13,7 +13,7 @@ use crate::live::{Down, Heard, Report};
 use crate::plan::confirm;
 use crate::state::{Command, Node};
 
-/// The master's end of a stream.
+/// The master's side of a heartbeat stream.
 pub(crate) struct Session {
     core: Arc<MasterCore>,
     peer: Option<Peer>,
@@ -22,13 +22,13 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// A stream that has not said whose it is, and where its commands come out.
+    /// Creates a session and the receiver for its commands. The first report identifies the server.
     pub(crate) fn new(core: Arc<MasterCore>, peer: Option<Peer>) -> (Self, mpsc::Receiver<Down>) {
         let (commands, out) = mpsc::channel(HEARTBEAT_COMMANDS_WAITING_MAX);
         (Self { core, peer, commands, speaking: None }, out)
     }
 
-    /// Takes a report in; the duties look at what is new.
+    /// Processes a report and wakes the background task.
     pub(crate) async fn hear(&mut self, cluster: ClusterId, report: Report) -> Result<(), HeartbeatError> {
         let core = &self.core;
         if !core.leads() {
@@ -47,7 +47,7 @@ impl Session {
                     return Err(HeartbeatError::Twin { node, address: address.unwrap_or_default() });
                 }
                 self.register(node, &report.info).await?;
-                // That may have outlasted the leadership to which this was said.
+                // The term in which this report arrived may have ended during registration.
                 if !core.leads() || *core.led.lock() != term {
                     return Err(HeartbeatError::NotLeader);
                 }

@@ -1,5 +1,5 @@
-//! What one server has said that it holds, and beside it what is asked of that at every heartbeat: a server may have a hundred
-//! thousand volumes, and nothing that is done each second may look at all of them.
+//! The volumes that one server has reported, with incrementally maintained summaries. A server can have
+//! 100,000 volumes, so work done on every heartbeat must not scan them all.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -8,43 +8,44 @@ use hay_common::model::{VolumeState, volumes_digest};
 
 use crate::live::VolumeReport;
 
-/// The volumes of one server, as it reported each last.
+/// The latest report of each volume on one server.
 #[derive(Debug)]
 pub struct Holdings {
     node: NodeId,
     volumes: HashMap<VolumeId, VolumeReport>,
-    /// Over all of them.
+    /// Digest over `volumes`.
     digest: u64,
-    /// Those that can't be written to because of a fault of the server's own.
+    /// Volumes that are unwritable because of a fault on this server.
     failed: BTreeSet<VolumeId>,
-    /// Those that are well and hold nothing.
+    /// Volumes that are healthy and empty.
     blank: BTreeSet<VolumeId>,
-    /// What the server said over the stream before, until it has said all anew.
+    /// Reports from the previous stream, kept until the new stream's full report is complete.
     earlier: HashMap<VolumeId, VolumeReport>,
-    /// Those of which it had more then, and that have not been completed since.
+    /// Volumes that are shorter than previously reported and have not been repaired since.
     set_back: BTreeSet<VolumeId>,
-    /// The highest id of all that were there.
+    /// The highest volume id that this stream has reported.
     highest: VolumeId,
 }
 
 impl VolumeReport {
-    /// Whether nothing is known to be wrong with it.
+    /// Whether the replica has no known problem.
     pub fn is_well(&self) -> bool {
         !self.incomplete && !self.filling && !self.is_unfit()
     }
 
-    /// Whether it can only be written anew, here or elsewhere.
+    /// Whether the replica is unwritable or corrupt, so that it must be rebuilt here or on another server.
     pub fn is_unfit(&self) -> bool {
         self.read_only_reason.is_some() || self.damaged > 0
     }
 
-    /// Whether nothing was ever stored there.
+    /// Whether the replica is healthy and empty.
     pub fn is_blank(&self) -> bool {
         self.needles == 0 && self.is_well()
     }
 
-    /// Whether a copy that takes appends is shorter than its server has said, and calls itself whole all the same. Such a file only grows: an
-    /// old copy of the server's directory was put back, its machine went back to a snapshot, or its disk has forgotten the end.
+    /// Whether a writable replica is shorter than before but reports no problem. A writable file only grows,
+    /// so it has lost data: the directory was restored from an old copy, the machine was reverted to a
+    /// snapshot, or the disk lost the end of the file.
     fn is_cut_short(&self, earlier: &Self) -> bool {
         self.state == VolumeState::Writable && self.is_well() && self.size_bytes < earlier.size_bytes
     }
@@ -55,26 +56,27 @@ impl VolumeReport {
 }
 
 impl Holdings {
-    /// Of a server that has not said anything yet.
+    /// Creates an empty set for a server that has not reported yet.
     pub fn new(node: NodeId) -> Self {
         let (volumes, earlier) = (HashMap::new(), HashMap::new());
         let (failed, blank, set_back) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         Self { node, volumes, digest: 0, failed, blank, earlier, set_back, highest: VolumeId(0) }
     }
 
-    /// Of a server that begins a stream, and has said this over the one before.
+    /// Creates the set for a new stream. `before` is the set from the server's previous stream.
     pub fn after(node: NodeId, before: Option<Self>) -> Self {
         let Some(Self { volumes: mut earlier, earlier: unsaid, set_back, .. }) = before else {
             return Self::new(node);
         };
-        // That one may have ended before all was said.
+        // The previous stream may have ended before its full report was complete.
         for (id, report) in unsaid {
             earlier.entry(id).or_insert(report);
         }
         Self { earlier, set_back, ..Self::new(node) }
     }
 
-    /// Takes in what is said of a volume. Whether it is there, or is well, otherwise than before, or holds other needles.
+    /// Records a volume's report. Returns whether the volume is new, or its health or needle digest has
+    /// changed.
     pub fn put(&mut self, report: VolumeReport) -> bool {
         let id = report.id;
         self.highest = self.highest.max(id);
@@ -91,14 +93,14 @@ impl Holdings {
                 "a server has less of a volume than before, as if an old copy of its directory had been put back"
             );
         }
-        // A sum, so that one volume can be taken out of it again.
+        // The digest is a sum, so that one volume's contribution can be subtracted.
         self.digest = self.digest.wrapping_add(report.digest());
         let before = self.volumes.insert(id, report);
         self.digest = self.digest.wrapping_sub(before.as_ref().map_or(0, VolumeReport::digest));
         before.is_none_or(|before| before.is_well() != is_well || before.names != names)
     }
 
-    /// A volume is not there any more; whether it was.
+    /// Removes a volume and returns whether it was present.
     pub fn remove(&mut self, id: VolumeId) -> bool {
         let Some(before) = self.volumes.remove(&id) else { return false };
         self.digest = self.digest.wrapping_sub(before.digest());
@@ -108,7 +110,7 @@ impl Holdings {
         true
     }
 
-    /// Those that a report of everything has not named are gone: which they are.
+    /// Removes the volumes that a full report did not list, and returns their ids.
     pub fn keep(&mut self, named: &HashSet<VolumeId>) -> Vec<VolumeId> {
         let gone: Vec<VolumeId> = self.volumes.keys().copied().filter(|id| !named.contains(id)).collect();
         for id in &gone {
@@ -119,47 +121,48 @@ impl Holdings {
         gone
     }
 
-    /// Whether the server had more of a volume before: that it calls its copy whole says nothing.
+    /// Whether the replica is shorter than previously reported. If so, it is incomplete regardless of what
+    /// the server reports.
     pub fn is_set_back(&self, id: VolumeId) -> bool {
         self.set_back.contains(&id)
     }
 
-    /// A copy has got what it lacked. Gives it where it was set back.
+    /// Clears the rollback mark after a repair. Returns `id` if the mark was set.
     pub fn completed(&mut self, id: VolumeId) -> Option<VolumeId> {
         self.set_back.take(&id)
     }
 
-    /// What was said of a volume.
+    /// The latest report of a volume.
     pub fn get(&self, id: VolumeId) -> Option<&VolumeReport> {
         self.volumes.get(&id)
     }
 
-    /// All of them.
+    /// The latest reports of all volumes.
     pub fn all(&self) -> impl Iterator<Item = &VolumeReport> {
         self.volumes.values()
     }
 
-    /// No volume of the server has a higher id.
+    /// An upper bound on the server's volume ids.
     pub fn highest(&self) -> VolumeId {
         self.highest
     }
 
-    /// How many there are.
+    /// The number of volumes.
     pub fn count(&self) -> usize {
         self.volumes.len()
     }
 
-    /// Over all of them, as the server makes it.
+    /// Digest over all volumes, computed in the same way as on the server.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Those that can't be written to because of a fault of the server's own.
+    /// Volumes that are unwritable because of a fault on this server.
     pub fn failed(&self) -> impl ExactSizeIterator<Item = VolumeId> {
         self.failed.iter().copied()
     }
 
-    /// Those that are well and hold nothing.
+    /// Volumes that are healthy and empty.
     pub fn blank(&self) -> impl ExactSizeIterator<Item = VolumeId> {
         self.blank.iter().copied()
     }
@@ -239,7 +242,7 @@ mod tests {
         for (what, now, is_set_back) in cases {
             let mut held = Holdings::new(node);
             held.put(copy(1000));
-            // The next stream ends before it has said anything.
+            // The second stream ends without any report.
             let mut held = Holdings::after(node, Some(Holdings::after(node, Some(held))));
             held.put(now.clone());
             assert_eq!(held.is_set_back(id), is_set_back, "{what}");

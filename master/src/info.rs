@@ -1,4 +1,4 @@
-//! What a master tells others, in domain types.
+//! Domain types for the master's replies.
 
 use std::time::Duration;
 
@@ -13,124 +13,121 @@ use crate::state::Node;
 /// A granted write lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteLease {
-    /// What may be written to.
+    /// The volumes that the holder may write to.
     pub volumes: Vec<LeasedVolume>,
-    /// Signed over volumes, epochs and expiry.
+    /// Signed token that covers the volumes, their epochs and the expiry time.
     pub token: Bytes,
-    /// After this it should be renewed.
+    /// Time after which the lease should be renewed.
     pub ttl: Duration,
 }
 
-/// A member of a volume as it is told to others.
+/// The status of one replica of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Which server.
     pub node: NodeId,
-    /// Where it is.
+    /// The server's address.
     pub address: String,
-    /// Whether it is still being filled.
+    /// Whether it is a new repair target that is still being copied.
     pub filling: bool,
-    /// Whether it has been heard of lately.
+    /// Whether the server has sent a heartbeat recently.
     pub alive: bool,
-    /// Whether it says that it may lack needles.
+    /// Whether the replica may be missing needles.
     pub incomplete: bool,
-    /// Whether it was one before, and is being completed or written anew. It is read from meanwhile.
+    /// Whether it is an existing member that is catching up or being rebuilt. It keeps serving reads
+    /// meanwhile.
     pub completing: bool,
-    /// What is wrong with it, for people.
+    /// Human-readable description of the replica's problem.
     pub problem: Option<String>,
-    /// Needles that are damaged there and not deleted.
+    /// Number of corrupt needles, excluding deleted ones.
     pub damaged: u32,
-    /// When all of it was last read through, in milliseconds since 1970; 0: never, or not known.
+    /// Time of the last complete scrub, in Unix milliseconds. 0 if never or unknown.
     pub scrubbed_ms: u64,
-    /// Whether it has held other needles than the largest copy for longer than deletes explain.
+    /// Whether its needles have differed from the largest replica's for longer than deletes in progress can
+    /// explain.
     pub differs: bool,
 }
 
-/// A volume as it is told to others.
+/// The status of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeInfo {
-    /// Which.
     pub id: VolumeId,
     /// The epoch that appends must carry.
     pub epoch: Epoch,
-    /// Which contents it takes.
+    /// The size class of the contents that it stores.
     pub size: SizeClass,
-    /// Whether it takes appends.
+    /// Whether it is being created, writable or sealed.
     pub state: VolumeState,
-    /// Who holds it, the primary first.
+    /// Its replicas, primary first.
     pub members: Vec<MemberInfo>,
-    /// As reported last; 0 where unknown.
+    /// The largest file size that a replica last reported. 0 if unknown.
     pub size_bytes: u64,
-    /// As reported last.
+    /// The highest needle count that a replica last reported.
     pub needles: u64,
-    /// As reported last.
+    /// The most reclaimable bytes that a replica last reported.
     pub garbage_bytes: u64,
-    /// The set of volumes that it belongs to.
+    /// The collection (named set of volumes) that it belongs to.
     pub collection: String,
-    /// How fast its disks are.
+    /// The storage tier of its disks.
     pub tier: String,
-    /// Why it takes no appends although it is not sealed.
+    /// Why it rejects appends although it is not sealed.
     pub read_only_reason: String,
 }
 
-/// Part of the map.
+/// One page of the volume map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MapPage {
-    /// The volumes.
     pub volumes: Vec<VolumeInfo>,
-    /// The map's version that the page tells of.
+    /// The map version that this page reflects.
     pub version: u64,
-    /// Whether volumes follow.
+    /// Whether another page follows.
     pub more: bool,
-    /// The highest id that a volume was ever given. 0 where volumes were asked for by their ids and one of them is none that these masters
-    /// know of.
+    /// The highest volume id ever assigned. 0 if a lookup by id included a volume that is unknown to these
+    /// masters.
     pub last_given: VolumeId,
 }
 
-/// A volume server as it is told to others.
+/// The status of a volume server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// Which server.
     pub id: NodeId,
-    /// What it says of itself.
+    /// The address, location and tier that it registered.
     pub info: Node,
-    /// Whether it has been heard of lately.
+    /// Whether it has sent a heartbeat recently.
     pub alive: bool,
-    /// How long ago it was heard of; `None` when not since this master leads.
+    /// Time since its last heartbeat. `None` if there has been none in this term.
     pub heard_ago: Option<Duration>,
-    /// Free on its disk, its reserve included.
+    /// Free disk space, including the reserve.
     pub free_bytes: u64,
-    /// What it leaves free.
+    /// The free-space reserve.
     pub reserve_bytes: u64,
-    /// The whole.
+    /// Total disk capacity.
     pub total_bytes: u64,
     /// How many volumes it has reported.
     pub volumes: usize,
-    /// Why it gets no new ones, for people.
+    /// Human-readable reason why it gets no new volumes.
     pub no_new_volumes: Option<String>,
 }
 
-/// The cluster as this master knows it.
+/// The cluster's status, as seen by this master.
 #[derive(Debug, Clone)]
 pub struct ClusterStatus {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// The masters' group.
+    /// Status of the masters' Raft group.
     pub group: GroupStatus,
     /// The volume servers.
     pub nodes: Vec<NodeInfo>,
     /// Volumes by state: being created, writable, sealed.
     pub volumes: (u32, u32, u32),
-    /// What acknowledged means.
+    /// The configured durability mode.
     pub durability: Durability,
-    /// Why it is not ready, where it isn't.
+    /// Why the cluster is not ready, or `None` if it is.
     pub not_ready: Option<String>,
-    /// Whether this master does not lead: it hears of no volume server.
+    /// Set if this master is not the leader and therefore receives no heartbeats.
     pub servers_unknown: bool,
-    /// On how many servers a new volume is kept.
+    /// Number of replicas for new volumes.
     pub replicas: u8,
-    /// Volumes that are not as they should be.
+    /// Summary of the volumes that need attention.
     pub survey: Survey,
-    /// What an operator should look at, for people.
+    /// Human-readable warnings for operators.
     pub warnings: Vec<String>,
 }

@@ -1,8 +1,8 @@
-//! Masters: the volume map, write leases and the node registry, agreed on by Raft.
+//! The master service: the volume map and server registry, replicated by Raft, and write leases.
 //!
-//! [`state`] and [`plan`] are pure. [`live`] is what the leader knows from heartbeats and forgets with its leadership.
-//! The core ties them to the consensus; one task decides and acts. A master dials nobody: commands go down the
-//! heartbeat streams.
+//! [`state`] and [`plan`] do no I/O. [`live`] is the soft state that the leader builds from heartbeats and
+//! discards when its term ends. The core connects them to Raft, and one background task plans and executes
+//! changes. A master never connects to a volume server; it sends commands on the heartbeat streams.
 
 mod adopt;
 mod alone;

@@ -4,61 +4,65 @@ use std::time::Duration;
 
 // ---- volumes ----
 
-/// A volume is at most this fraction (1/n) of the smallest disk that holds it, because compaction stores it twice.
+/// A volume's size is at most 1/n of the smallest disk that holds it, because compaction temporarily stores
+/// it twice.
 pub const VOLUMES_PER_DISK_MIN: u64 = 64;
-/// … and grows in proportion where a server has more volumes than this: each keeps files open, however little is left in it.
+/// Above this many volumes on a server, the volume size limit grows proportionally, because even a nearly
+/// empty volume keeps files open.
 pub const VOLUMES_PER_DISK_MANY: u64 = 4_096;
 
 // ---- master ----
 
-/// How long a write lease is good.
+/// Lifetime of a write lease.
 pub const WRITE_LEASE_TTL: Duration = Duration::from_secs(60);
-/// An active volume above this share of its size, in percent, gets a successor while it still takes appends.
+/// Fill level, in percent, above which an active volume gets a successor while it still accepts appends.
 pub const VOLUME_GROW_PERCENT: u64 = 85;
-/// Active volumes of one class on one disk at most, those included that nobody can write to.
+/// Maximum active volumes of one class on one disk, including unwritable ones.
 pub const ACTIVE_VOLUMES_PER_CLASS_MAX: usize = 8;
-/// A request for a write lease waits this long for volumes that are being made.
+/// How long a lease request waits for volumes that are being created.
 pub const LEASE_GRANT_WAIT: Duration = Duration::from_secs(2);
-/// Nodes in the registry.
+/// Maximum servers in the registry.
 pub const NODES_MAX: usize = 4_096;
-/// Volumes in the map.
+/// Maximum volumes in the map.
 pub const VOLUMES_MAX: usize = 1 << 20;
-/// Masters that meet volumes of masters before them leave out so many ids beyond the highest that they see: servers that are not there may
-/// have more.
+/// Volume ids skipped beyond the highest one seen when masters find volumes from earlier masters. Absent
+/// servers may hold higher ids.
 pub const VOLUME_IDS_PASSED_OVER: u32 = 10_000;
-/// Likewise epochs of a volume that was given by masters before them, or may have gone on without them.
+/// Epochs skipped for a volume that earlier masters created, or that may have changed without these masters'
+/// knowledge.
 pub const VOLUME_EPOCHS_PASSED_OVER: u64 = 1_000;
-/// Volumes that one call enters in the map which servers have and masters did not know.
+/// Maximum volumes adopted in one call.
 pub const VOLUMES_ADOPTED_AT_ONCE: usize = 16_384;
 
 // ---- replication ----
 
-/// One that fails again and again, each time for twice as long, but no longer than this.
+/// Maximum suspicion period. The period doubles each time a server fails again.
 pub const NODE_SUSPECTED_MAX: Duration = Duration::from_secs(30 * 60);
-/// A volume server with so many volumes that failed there gets no new ones until somebody has looked.
+/// A server with this many failed volumes gets no new ones until it restarts or they are repaired.
 pub const NODE_FAILED_VOLUMES_MAX: usize = 16;
-/// A volume that a living server could not create within this time is given up.
+/// A volume is abandoned if a live server has not created it within this time.
 pub const VOLUME_CREATE_PATIENCE: Duration = Duration::from_secs(600);
 
-/// Copies of a sealed volume that hold other needles for so long differ for another reason than deletes under way: they are
-/// completed from each other.
+/// Replicas of a sealed volume that differ for this long copy missing needles from each other. A shorter
+/// difference may be a delete in progress.
 pub const COPIES_EVENED_AFTER: Duration = Duration::from_secs(3600);
-/// Where that does not help, people are told.
+/// Replicas that still differ after this long are reported to operators.
 pub const COPIES_DIFFER_AFTER: Duration = Duration::from_secs(2 * 3600);
 
-// ---- growth on servers in doubt ----
+// ---- volume creation on suspected servers ----
 
-/// Volumes made on servers that failed, of which a leader remembers it.
+/// Maximum volumes that the leader tracks as created on suspected servers.
 pub const DOUBTFUL_VOLUMES_MAX: usize = 4_096;
-/// When such a volume has failed, the next are made no sooner than this after it …
+/// Initial delay before creating more volumes on suspected servers, after one has failed.
 pub const GROWTH_PAUSE: Duration = Duration::from_secs(1);
-/// … or twice as late each further time, but no later than this.
+/// Maximum for that delay, which doubles with each failure.
 pub const GROWTH_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-/// … and half as late again for each such time that none was needed, but for no less than this.
+/// The delay halves after each failure-free period as long as the delay itself. This is the minimum length of
+/// such a period.
 pub const GROWTH_CALM: Duration = Duration::from_secs(60);
-/// The leading master counts the volumes that somebody should look at this often.
+/// Interval at which the leader counts the volumes that need attention.
 pub const SURVEY_EVERY: Duration = Duration::from_secs(10);
-/// Of a million volumes it looks at so many before it hears servers again.
+/// Volumes examined in one survey step, so that a map of a million volumes does not delay heartbeats.
 pub const SURVEY_VOLUMES_AT_ONCE: usize = 16 * 1024;
-/// Volumes named in the status of a cluster.
+/// Maximum volumes listed in the cluster status.
 pub const STATUS_VOLUMES_MAX: usize = 16;

@@ -1,10 +1,10 @@
-//! The state behind the consensus: in memory, with snapshots of one checksummed file.
+//! The masters' Raft state machine. The state is in memory, and a snapshot is one checksummed file.
 //!
 //! ```text
-//! magic "hayMastr" 8 | format u32 | CRC32C of all behind it u32 | state (postcard)
+//! magic "hayMastr" 8 | format u32 | CRC32C of the state u32 | state (postcard)
 //! ```
-//! Format 1 ends before what format 2 has of ids that were left out, and that before what format 3 has of mixed volumes. The oldest is written
-//! that leaves out nothing but empty lists: masters of before read it.
+//! Format 2 appends the skipped volume ids to format 1, and format 3 appends the mixed volumes. A snapshot
+//! uses the oldest format that omits only empty lists, so that older masters can read it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ const FORMAT: u32 = 3;
 const HEAD_BYTES: usize = 16;
 const FILE: &str = "state";
 
-/// The state as many may read it. Written by the state machine alone.
+/// Shared read access to the state. Only the state machine writes it.
 #[derive(Clone)]
 pub(crate) struct SharedState {
     pub(crate) state: Arc<RwLock<State>>,
-    /// Its version, for those who wait for changes.
+    /// The state's version, for tasks that wait for changes.
     pub(crate) version: watch::Receiver<u64>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// An empty one. The consensus brings it up to date from the newest snapshot and the log.
+    /// Creates an empty machine. Raft then restores it from the newest snapshot and the log.
     pub(crate) fn new(disk: SharedDisk) -> (Self, SharedState) {
         let state = Arc::new(RwLock::new(State::default()));
         let (version, changes) = watch::channel(0);
@@ -109,7 +109,7 @@ fn format_of(state: &State) -> u32 {
     }
 }
 
-/// What a format ends before, as it is where there is none of it: empty lists.
+/// The trailing bytes that `format` omits: the encodings of the empty lists added by later formats.
 fn left_out(format: u32) -> &'static [u8] {
     match format {
         1 => &[0, 0, 0],

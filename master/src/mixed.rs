@@ -1,4 +1,5 @@
-//! Volumes of which each member may hold what no other has: how they come to hold the same, and how one goes on whose server is lost for good.
+//! Mixed volumes, in which each member may hold needles that no other has. Reconciles their replicas, and
+//! handles the permanent loss of a member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,12 +13,13 @@ use crate::limits::{COPIES_EVENED_AFTER, SURVEY_VOLUMES_AT_ONCE};
 use crate::plan::{Cancelled, Held, Mixed, Repair, even_out, lose, mixed, repair};
 use crate::state::{Command, Refusal};
 
-/// What was done about them since this master leads.
+/// Progress of reconciliation in the current term.
 #[derive(Default)]
 pub(crate) struct Tended {
-    /// The next look begins behind this one.
+    /// Cursor: the next scan starts after this volume.
     after: VolumeId,
-    /// What their members held when one of them was last completed, and when that was. While it stays the same another turn would bring nothing.
+    /// For each volume, its members' contents at the last repair and the time of that repair. Repeating the
+    /// repair is pointless while the contents are unchanged.
     turns: BTreeMap<VolumeId, (Held, Duration)>,
 }
 
@@ -29,7 +31,8 @@ impl Tended {
 }
 
 impl MasterCore {
-    /// Has the members of mixed volumes complete each other, and counts those as volumes like any that have.
+    /// Starts repairs among the members of mixed volumes, and clears the mark of volumes whose replicas now
+    /// match.
     pub(crate) async fn tend_mixed(&self, tended: &mut Tended) {
         let Mixed { alike, uneven, last } = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
@@ -75,8 +78,9 @@ impl MasterCore {
         Ok(())
     }
 
-    /// Repairs a volume without a server that is lost for good, as an operator says: of a mixed one its copy is given up, though it may have had
-    /// what no other has. With `dry_run` only says so.
+    /// Repairs a volume without `server`, which an operator has declared permanently lost. For a mixed volume
+    /// this abandons that server's replica, including any needles that only it held. With `dry_run`, only
+    /// returns the plan.
     ///
     /// # Errors
     /// See [`RepairError`].
@@ -103,7 +107,7 @@ impl MasterCore {
         tracing::warn!(volume = %id, %target, reason, "an operator has a copy given up that may have had what no other has");
         let mut plan = match self.repair(id, repair, false).await {
             Err(RepairError::Irreparable(_, error)) => {
-                // It is given up all the same, and that has to be said.
+                // The replica has been abandoned regardless, and the reply must report that.
                 cancelled.reason = format!("{}. No further copy is made now: {error}", cancelled.reason);
                 Repair::default()
             }

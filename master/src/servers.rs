@@ -1,4 +1,4 @@
-//! Volume servers that are gone for good: taken out of the registry when they have no part of any volume.
+//! Removes permanently lost volume servers from the registry, once they are members of no volume.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NodeId;
@@ -9,40 +9,39 @@ use crate::error::ChangeError;
 use crate::plan::View;
 use crate::state::{Command, Peer, Refusal};
 
-/// Why a volume server is not forgotten.
+/// Why a volume server was not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader keeps the registry of volume servers")]
     NotLeader,
-    /// Nobody is called so.
+    /// No server has this id or address.
     #[error("no volume server is {0:?}, by its id or its address: see `hay cluster status`")]
     Unknown(String),
-    /// Several are.
+    /// Several servers have this address.
     #[error("{} volume servers are at {address}: {}. Name one by its id", ids.len(), list(ids))]
     Several {
-        /// Where.
+        /// The ambiguous address.
         address: String,
-        /// Who.
+        /// The servers at that address.
         ids: Vec<NodeId>,
     },
-    /// It would be back with its next report.
+    /// The server may be alive, and its next report would register it again.
     #[error(
         "volume server {0} was heard of in the last {wait} s, or may have been: stop it first, and wait as long",
         wait = HEARTBEAT_TIMEOUT.as_secs()
     )]
     Alive(NodeId),
-    /// What it holds may be needed.
+    /// The server is still a member of some volumes, so its data may be needed.
     #[error(
         "volume server {node} has a part of {volumes} volumes: bring it back, or repair them first (`hay volume repair --all`)"
     )]
     Holds {
-        /// Which server.
         node: NodeId,
-        /// How many.
+        /// Number of those volumes.
         volumes: usize,
     },
-    /// It could not be recorded.
+    /// The change could not be committed.
     #[error("the volume server could not be taken out of the registry")]
     Change(#[from] ChangeError),
 }
@@ -67,7 +66,7 @@ impl From<ForgetError> for Failure {
     }
 }
 
-/// The server that is called `name`, by its id or its address, if it may be forgotten.
+/// Finds the server whose id or address is `name`, and checks that it may be removed.
 fn forgettable(view: &View<'_>, name: &str) -> Result<Peer, ForgetError> {
     let is_called = |node: &NodeId, address: &str| node.to_string() == name || address == name;
     let there = view.state.nodes.iter().filter(|(node, info)| is_called(node, &info.address));
@@ -87,8 +86,8 @@ fn forgettable(view: &View<'_>, name: &str) -> Result<Peer, ForgetError> {
 }
 
 impl MasterCore {
-    /// Takes a volume server out of the registry, or with `dry_run` only says which it would be. One that comes back after all
-    /// is registered anew.
+    /// Removes a volume server from the registry, or with `dry_run` only identifies it. A server that returns
+    /// later is registered again.
     ///
     /// # Errors
     /// See [`ForgetError`].
@@ -140,7 +139,7 @@ mod tests {
         );
         assert_eq!(ask(&state, &id, late).unwrap().node, node(2));
         assert!(matches!(ask(&state, "a:1", late), Err(ForgetError::Holds { volumes: 1, .. })));
-        // The state minds it too, whatever was planned.
+        // The state machine enforces this too, regardless of the planner.
         let in_use = crate::state::Outcome::Refused(Refusal::InUse);
         assert_eq!(state.apply(Command::Forget { node: node(1) }), in_use);
         assert_eq!(state.apply(Command::Forget { node: node(2) }), crate::state::Outcome::Done);

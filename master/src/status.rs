@@ -1,4 +1,4 @@
-//! How the cluster is, as one master knows it.
+//! Cluster status, readiness checks and operator warnings, as seen by one master.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::HEARTBEAT_GONE;
@@ -18,11 +18,11 @@ use crate::plan::{
 use crate::state::State;
 
 impl MasterCore {
-    /// Whether it does its part in the group: leads it, or follows somebody. What the cluster as a whole can do is said by
-    /// [`MasterCore::ready`].
+    /// Checks that this master is working, either as the leader or as a follower of a known leader. For the
+    /// whole cluster, see [`MasterCore::ready`].
     ///
     /// # Errors
-    /// The reason, for people.
+    /// Returns a human-readable reason.
     pub fn serves(&self) -> Result<(), String> {
         let status = self.group.status();
         if let Some(problem) = status.problem() {
@@ -34,10 +34,10 @@ impl MasterCore {
         Err(without_leader(&status))
     }
 
-    /// Whether it leads and could lease a volume of every class; else why not.
+    /// Checks that this master is the leader and can lease a volume of every size class.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// Returns a human-readable reason.
     pub fn ready(&self) -> Result<(), String> {
         if !self.leads() {
             let status = self.group.status();
@@ -55,17 +55,18 @@ impl MasterCore {
         }
     }
 
-    /// Whether another master is the one to ask how the cluster is. Where none is known, what is known here has to do.
+    /// Whether status requests should go to another master. If no leader is known, this master answers with
+    /// what it has.
     pub(crate) fn is_led_by_another(&self) -> bool {
         !self.leads() && self.group.status().is_led_by_another()
     }
 
-    /// The cluster as this master knows it.
+    /// The cluster's status, as seen by this master.
     pub fn status(&self) -> ClusterStatus {
         let not_ready = self.ready().err();
         let group = self.group.status();
         let replaced = *self.replaced.lock();
-        // What one that does not lead has heard of servers is old, or nothing.
+        // A follower's information about servers is stale or empty.
         let servers_unknown = !group.leading;
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
         let lacking = (!servers_unknown).then(|| self.lacking(&state, &mut live));
@@ -109,7 +110,8 @@ impl MasterCore {
         }
     }
 
-    /// The volumes that lack copies, as far as they were looked at: at some more each time, see [`MasterCore::look_through`].
+    /// Advances the survey by one step and returns its state, which may be incomplete; see
+    /// [`MasterCore::look_through`].
     pub(crate) fn lacking(&self, state: &State, live: &mut Live) -> MutexGuard<'_, Lacking> {
         let mut lacking = self.lacking.lock();
         let news = live.take_news();
@@ -118,8 +120,8 @@ impl MasterCore {
         lacking
     }
 
-    /// Looks at all volumes of which something was heard. Servers and writers are served in between: there may be a million of them, when a
-    /// leadership begins or a server comes back.
+    /// Runs the survey to completion. It yields between steps so that heartbeats and leases are served,
+    /// because a new term or a returning server can require rechecking a million volumes.
     pub(crate) async fn look_through(&self) {
         while self.leads() && !self.look_on() {
             tokio::task::yield_now().await;
@@ -132,8 +134,8 @@ impl MasterCore {
         lacking.is_through(&self.view(&state, &live))
     }
 
-    /// Counts the volumes that somebody should look at, for the metrics. Gives those whose copies are to complete each other; `None` where
-    /// not all were looked at yet.
+    /// Advances the survey and, if it is complete, updates the metrics and returns the volumes due for a
+    /// catch-up repair. Otherwise returns `None`.
     pub(crate) fn measure(&self) -> Option<Vec<VolumeId>> {
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
         let lacking = self.lacking(&state, &mut live);
@@ -146,12 +148,12 @@ impl MasterCore {
         Some(lacking.uneven(&view))
     }
 
-    /// Whoever does not lead knows of no volumes.
+    /// Resets the volume gauges, which only the leader reports.
     pub(crate) fn forget_figures() {
         tell(0.0, 0.0);
     }
 
-    /// Says that what is stored stands on one server each, where it needn't.
+    /// Logs a warning if new volumes get only one replica although several servers are registered.
     pub(crate) fn warn_of_replicas(&self) {
         let state = self.shared.state.read();
         if let Some(warning) = one_copy(state.configuration.replicas, state.nodes.len()) {
@@ -165,7 +167,7 @@ fn tell(lacking: f64, differing: f64) {
     metrics::gauge!("hay_master_volumes_differing").set(differing);
 }
 
-/// Why nobody leads, as far as one master knows.
+/// Explains why there is no leader, as far as this master knows.
 fn without_leader(status: &GroupStatus) -> String {
     let (answering, all) = status.voters_heard(HEARTBEAT_GONE);
     if answering * 2 > all {
@@ -203,7 +205,7 @@ fn one_copy(replicas: u8, servers: usize) -> Option<String> {
     })
 }
 
-/// What an operator should look at though everything may work.
+/// Conditions that need an operator's attention even though the cluster may be working.
 fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: &Survey) -> Vec<String> {
     let replicas = view.state.configuration.replicas;
     let problem = group.problem().filter(|_| group.leading);
@@ -222,7 +224,7 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
             survey.differing
         )
     });
-    // Only who leads hears the servers.
+    // Only the leader receives heartbeats.
     let (gone, strays) = if group.leading { (gone(view), strays(view)) } else { Default::default() };
     let unknown = if group.leading { unknown(view) } else { Vec::new() };
     let gone = (!gone.is_empty()).then(|| {
@@ -249,7 +251,7 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
     first.into_iter().flatten().chain(strays.iter().map(|strays| left_over(view, strays))).collect()
 }
 
-/// What is to be known of mixed volumes: of those that wait for nobody, only that they are there.
+/// The warning about mixed volumes. Lists them, and any absent members that they are waiting for.
 fn merged(view: &View<'_>) -> Option<String> {
     let mixed = &view.state.mixed;
     let first: Vec<String> = mixed.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
@@ -290,7 +292,7 @@ fn left_over(view: &View<'_>, strays: &Strays) -> String {
     let more = if *count > first.len() { ", …" } else { "" };
     let why = match view.state.passed_over.is_empty() {
         true => "They are what repairs gave up or replaced, and are never deleted by themselves",
-        // Both hold something, and only one of them can be found.
+        // Two volumes with the same id may both hold data, and readers can reach only one.
         false => {
             "They are what repairs gave up or replaced, or OTHER VOLUMES of the masters before these, whose numbers were given again: what \
              is in those can't be read. `hay cluster adopt-volumes --merge --dry-run` says how they become readable. Delete none before"
@@ -315,7 +317,7 @@ mod tests {
     use crate::plan::Policy;
     use crate::state::Node;
 
-    /// Member 1 of three, which heard of the others so long ago.
+    /// The status of member 1 of three. `heard` gives the seconds since each other member answered.
     fn group(leader: Option<u64>, heard: [Option<u64>; 2]) -> GroupStatus {
         let member = |(at, ago): (usize, Option<u64>)| GroupMember {
             id: MemberId(at as u64 + 1),

@@ -1,10 +1,11 @@
-//! Which servers others have lately met a failure of, and whom to believe.
+//! Decides which servers are suspected, based on the replica failures that servers report about each other.
 //!
-//! Two servers that can't reach each other accuse each other, and so does one that is cut off: to it all others look dead.
-//! The one that is accused by more of them is believed less.
+//! Two servers that cannot reach each other blame each other, and a partitioned server blames all its peers.
+//! The server with more accusers is therefore trusted less.
 //!
-//! A server that fails again as soon as it is trusted again would get new volumes each time, for ever. So each term is twice
-//! as long as the one before, and half as long again for each that it was well.
+//! A server that fails again whenever its suspicion expires would keep getting new volumes. Each suspicion
+//! period is therefore twice as long as the last, and is halved for every period of that length in which the
+//! server was healthy.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,32 +15,32 @@ use hay_common::limits::NODE_SUSPECTED;
 
 use crate::limits::NODE_SUSPECTED_MAX;
 
-/// Who says of whom that it failed as a replica, and until when that counts.
+/// Failure reports between servers, and the resulting suspicion periods.
 #[derive(Debug, Default)]
 pub struct Suspicions {
-    /// By the accused, then by the one who says so.
+    /// The expiry time of each report, by accused server and then by accuser.
     accused: HashMap<NodeId, HashMap<NodeId, Duration>>,
-    /// Of those that are, or were lately, believed to have failed.
+    /// The current or most recent suspicion period of each server.
     terms: HashMap<NodeId, Term>,
 }
 
-/// For how long a server is taken for one that has failed.
+/// One suspicion period.
 #[derive(Debug, Clone, Copy)]
 struct Term {
     until: Duration,
     length: Duration,
-    /// The term before, for one that turns out to be nobody's fault.
+    /// The end and length of the previous period, restored if this suspicion proves unfounded.
     before: Option<(Duration, Duration)>,
-    /// It has not come back meanwhile, and nobody more trusted has said otherwise.
+    /// Cleared when the server reconnects or more credible reports contradict the suspicion.
     holds: bool,
 }
 
 impl Term {
-    /// The term that follows one of `length` that ended at `until`.
+    /// Starts a new period. `earlier` is the end and length of the previous one.
     fn after(earlier: Option<(Duration, Duration)>, now: Duration) -> Self {
         let length = earlier.map_or(NODE_SUSPECTED, |(until, length)| {
             let well = now.saturating_sub(until).as_millis() / length.as_millis().max(1);
-            // Beyond so many halvings nothing is left of any.
+            // Cap the shift. After 16 halvings any period is below the minimum.
             let halved = length / (1 << well.min(16));
             (halved * 2).clamp(NODE_SUSPECTED, NODE_SUSPECTED_MAX)
         });
@@ -52,7 +53,7 @@ impl Term {
 }
 
 impl Suspicions {
-    /// `by` has met a failure of `node`.
+    /// Records that `by` reported a failure of `node`.
     pub fn accuse(&mut self, by: NodeId, node: NodeId, now: Duration) {
         self.accused.retain(|_, accusers| {
             accusers.retain(|_, until| *until > now);
@@ -62,7 +63,7 @@ impl Suspicions {
         self.judge(now);
     }
 
-    /// Who speaks first is believed only until others have spoken.
+    /// Re-evaluates all suspicions, because later reports can discredit the first one.
     fn judge(&mut self, now: Duration) {
         self.terms.retain(|_, term| now < term.until.saturating_add(NODE_SUSPECTED_MAX * 4));
         for node in self.accused.keys().copied().collect::<Vec<_>>() {
@@ -88,7 +89,8 @@ impl Suspicions {
         }
     }
 
-    /// A server has come back: what it met while it was away, and what others met of it, says nothing any more.
+    /// Discards all failure reports by and about a server that has reconnected, because they date from its
+    /// outage.
     pub fn acquit(&mut self, node: NodeId) {
         self.accused.remove(&node);
         let mut over = vec![node];
@@ -98,7 +100,7 @@ impl Suspicions {
             }
         }
         for node in over {
-            // How long it was is remembered: coming back is no proof of being well.
+            // Keep the period's length, because reconnecting does not prove that the server is healthy.
             if let Some(term) = self.terms.get_mut(&node) {
                 term.holds = false;
             }
@@ -110,12 +112,13 @@ impl Suspicions {
         accusers.filter(move |(_, until)| **until > now).map(|(by, _)| *by)
     }
 
-    /// How many have met a failure of it.
+    /// Number of servers with an unexpired failure report about `node`.
     pub fn weight(&self, node: NodeId, now: Duration) -> usize {
         self.accusers(node, now).count()
     }
 
-    /// Whether somebody that is no more suspicious itself has met a failure of it, and its term is not over.
+    /// Whether `node` is suspected: it is accused by a server with no more accusers than it has, or its
+    /// suspicion period is still running.
     pub fn failed(&self, node: NodeId, now: Duration) -> bool {
         self.is_accused(node, now) || self.terms.get(&node).is_some_and(|term| term.runs(now))
     }
@@ -174,9 +177,9 @@ mod tests {
         assert_eq!(failed(&suspicions, over), [0; 0]);
     }
 
-    /// For how long a server that others accuse right now is avoided.
+    /// Has the other servers accuse server 1, and returns how long it is suspected.
     fn term(suspicions: &mut Suspicions, now: Duration) -> Duration {
-        // It says of the others what they say of it, and first.
+        // Server 1 accuses the others too, and does so first.
         suspicions.accuse(node(1), node(2), now);
         suspicions.accuse(node(1), node(3), now);
         suspicions.accuse(node(2), node(1), now);
@@ -193,7 +196,7 @@ mod tests {
         let mut suspicions = Suspicions::default();
         let (mut now, mut made) = (NOW, 0);
         let mut terms = Vec::new();
-        // A day of a server that reaches the masters and no other server.
+        // Simulate one day of a server that can reach the masters but no other server.
         while now < NOW + Duration::from_secs(24 * 3600) {
             let term = term(&mut suspicions, now);
             terms.push(term);
@@ -203,12 +206,12 @@ mod tests {
         assert_eq!(terms[..4], [1, 2, 4, 8].map(|n| NODE_SUSPECTED * n));
         assert_eq!(terms.last(), Some(&NODE_SUSPECTED_MAX));
         assert!(made < 60, "{made} times a day it gets new volumes");
-        // Well for twice as long as it was avoided: half of that, and in the end all is forgotten.
+        // After two healthy periods, the next one is half as long. Eventually it resets to the minimum.
         now += NODE_SUSPECTED_MAX * 2;
         assert_eq!(term(&mut suspicions, now), NODE_SUSPECTED_MAX / 2);
         now += NODE_SUSPECTED_MAX * 8;
         assert_eq!(term(&mut suspicions, now), NODE_SUSPECTED);
-        // Coming back is no proof of being well.
+        // Reconnecting does not reset the backoff.
         suspicions.acquit(node(1));
         assert!(!suspicions.failed(node(1), now));
         now += Duration::from_secs(1);

@@ -1,11 +1,11 @@
-//! For how long something is not tried again that has failed: for twice as long each further time, and for half as long again
-//! for each such time that it did not fail.
+//! Exponential backoff per key. A *term* here is a backoff period, not a Raft term. It doubles with each
+//! failure, and halves for each period of the same length without one.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
-/// The shortest and the longest time, and the least that counts as one in which it did not fail.
+/// The minimum and maximum backoff, and the shortest failure-free time that halves it (`calm`).
 #[derive(Debug, Clone, Copy)]
 pub struct Lengths {
     pub least: Duration,
@@ -13,7 +13,7 @@ pub struct Lengths {
     pub calm: Duration,
 }
 
-/// What is not tried again yet.
+/// The backoff state of each key.
 #[derive(Debug)]
 pub struct Terms<K>(HashMap<K, Term>);
 
@@ -30,14 +30,14 @@ impl<K> Default for Terms<K> {
 }
 
 impl<K: Hash + Eq> Terms<K> {
-    /// It has failed. What fails while its term runs counts once.
+    /// Records a failure and starts a backoff period. Failures during a running period are ignored.
     pub fn begin(&mut self, key: K, lengths: Lengths, now: Duration) {
         let length = match self.0.get(&key) {
             Some(before) if now < before.until => return,
             Some(before) => {
                 let calm = before.length.max(lengths.calm).as_millis().max(1);
                 let well = now.saturating_sub(before.until).as_millis() / calm;
-                // Beyond so many halvings nothing is left of any.
+                // Cap the shift. After 16 halvings any period is below the minimum.
                 let halved = before.length / (1 << well.min(16));
                 (halved * 2).clamp(lengths.least, lengths.most)
             }
@@ -47,12 +47,12 @@ impl<K: Hash + Eq> Terms<K> {
         self.0.insert(key, Term { until: now.saturating_add(length), length });
     }
 
-    /// For how long it is not to be tried yet.
+    /// The remaining backoff for `key`, if any.
     pub fn left(&self, key: &K, now: Duration) -> Option<Duration> {
         self.0.get(key)?.until.checked_sub(now).filter(|left| !left.is_zero())
     }
 
-    /// These terms are over; how long they were is remembered.
+    /// Ends the matching periods early. Their lengths still determine the next backoff.
     pub fn end(&mut self, is_over: impl Fn(&K) -> bool, now: Duration) {
         let over = self.0.iter_mut().filter(|(key, _)| is_over(key));
         over.for_each(|(_, term)| term.until = term.until.min(now));
@@ -76,7 +76,7 @@ mod tests {
             let left = terms.left(&1, now).unwrap();
             assert_eq!(terms.left(&2, now), None);
             seen.push(left.as_secs());
-            // It takes a moment until it is tried and fails again.
+            // The retry and its failure come a little after the backoff ends.
             now += left + second * 5;
         }
         assert_eq!((&seen[..4], seen[11]), (&[1, 2, 4, 8][..], 300));

@@ -1,4 +1,4 @@
-//! A whole master over its service trait, with volume servers that exist as heartbeat streams.
+//! Tests of a complete master through its service trait. Volume servers are simulated as heartbeat streams.
 
 mod adopting;
 
@@ -67,7 +67,7 @@ impl Rig {
         gateway.lease_write(Request::new(request)).await.map(tonic::Response::into_inner)
     }
 
-    /// Looks again and again until `what` is there.
+    /// Polls `what` until it returns a value.
     async fn until<T>(&self, mut what: impl FnMut(&MasterCore) -> Option<T>) -> T {
         loop {
             if let Some(found) = what(&self.core) {
@@ -78,7 +78,7 @@ impl Rig {
     }
 }
 
-/// A volume server as far as a master sees it.
+/// A fake volume server that implements only the heartbeat protocol.
 struct Server {
     n: u8,
     reports: mpsc::Sender<Result<v1::HeartbeatReport, Status>>,
@@ -123,7 +123,7 @@ impl Server {
         self.reports.send(Ok(message)).await.unwrap();
     }
 
-    /// The next command that asks for something.
+    /// The next command, skipping acknowledgements and confirmations.
     async fn told(&mut self) -> Result<Command, Status> {
         loop {
             match self.commands.next().await.unwrap()?.command.unwrap() {
@@ -136,7 +136,7 @@ impl Server {
         }
     }
 
-    /// Does the next `count` things it is told.
+    /// Executes the next `count` commands, then sends a full report.
     async fn obey(&mut self, count: usize) {
         for _ in 0..count {
             let command = self.told().await.unwrap();
@@ -145,7 +145,7 @@ impl Server {
         self.report(true).await;
     }
 
-    /// Does what it is told, and reports, until it is to fill a volume: which.
+    /// Executes commands and reports until a fill command arrives. Returns its volume id.
     async fn until_filling(&mut self) -> u32 {
         loop {
             if let Ok(command) = tokio::time::timeout(Duration::from_millis(20), self.told()).await
@@ -157,7 +157,7 @@ impl Server {
         }
     }
 
-    /// Does what it is told, but does not fill a volume: gives that.
+    /// Executes a command. A fill is not executed; its volume id is returned instead.
     fn carry_out(&mut self, command: Command) -> Option<u32> {
         match command {
             Command::Create(create) => {
@@ -176,7 +176,7 @@ impl Server {
                 let volume = self.volumes.iter_mut().find(|v| v.id == seal.volume).unwrap();
                 volume.epoch = seal.epoch;
                 volume.state = v1::VolumeState::Sealed.into();
-                // Each has what the others have not.
+                // Each server reports a different needle digest.
                 volume.names = Some(self.n.into());
             }
             Command::Fill(fill) => return Some(fill.volume),
@@ -191,7 +191,7 @@ async fn an_empty_cluster_is_ready_after_the_first_heartbeats() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     assert_eq!(rig.core.ready().unwrap_err(), "no volume server has reported yet");
-    // Asked before there is anything: the answer comes with the volumes, not with the next try.
+    // A request made before any volume exists waits for the volumes instead of failing.
     let early = tokio::spawn({
         let gateway = rig.as_role(Role::Gateway, 200);
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest::default())).await }
@@ -271,7 +271,7 @@ async fn a_restarted_master_knows_the_map_and_learns_the_rest() {
     let lease = rig.lease(&[]).await.unwrap();
     assert_eq!(lease.volumes.len(), 4, "one report tells of all");
 
-    // Ids go on where they were.
+    // Id assignment continues where it stopped.
     let all: Vec<u32> = lease.volumes.iter().map(|v| v.volume).collect();
     let (others, ()) = tokio::join!(rig.lease(&all), server.obey(4));
     assert!(others.unwrap().volumes.iter().all(|volume| volume.volume > 4));
@@ -285,7 +285,7 @@ async fn a_new_leadership_forgets_the_servers_before_it_hears_one_and_never_agai
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
     server.obey(4).await;
     rig.lease(&[]).await.unwrap();
-    // What it knows is from another term.
+    // Pretend that the soft state is from an earlier term.
     *rig.core.led.lock() = Some(0);
     assert!(rig.core.ready().is_err(), "what servers hold is not known yet");
     let _server = Server::connect(&rig, 1, server.volumes).await;
@@ -305,7 +305,7 @@ async fn watchers_hear_the_newest_state_of_what_changed() {
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 0 });
     let mut watching = gateway.watch_volume_map(request).await.unwrap().into_inner();
 
-    // A volume that its server sealed of its own accord is fenced, and everybody hears of it.
+    // When a server seals a volume by itself, the master fences it and notifies watchers.
     server.volumes[0].state = v1::VolumeState::Sealed.into();
     let sealed = server.volumes[0].id;
     server.report(true).await;
@@ -321,7 +321,7 @@ async fn watchers_hear_the_newest_state_of_what_changed() {
     };
     assert_eq!((last.state(), last.epoch), (v1::VolumeState::Sealed, 2));
 
-    // From a version that is long past, everything that changed since comes.
+    // A watch from an old version gets every change since then.
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 1 });
     let mut late = gateway.watch_volume_map(request).await.unwrap().into_inner();
     let page = late.next().await.unwrap().unwrap();
@@ -330,7 +330,7 @@ async fn watchers_hear_the_newest_state_of_what_changed() {
     assert!(late.next().await.is_none(), "streams end with the master");
 }
 
-/// Whoever watches goes on behind the last change, also where it was that of a volume which is gone: else it would look for ever.
+/// A watcher's version must advance past the change of a dropped volume, or it would loop forever.
 #[tokio::test]
 async fn a_change_of_a_volume_that_is_gone_is_looked_at_once() {
     let dir = tempfile::tempdir().unwrap();
@@ -358,7 +358,7 @@ async fn a_report_that_does_not_agree_is_asked_for_in_full() {
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
     server.obey(4).await;
     rig.lease(&[]).await.unwrap();
-    // The server has lost a volume, and its report of that was lost too.
+    // The server lost a volume, and the report of that loss never arrived.
     let lost = server.volumes.pop().unwrap().id;
     server.report(false).await;
     assert_eq!(server.told().await.unwrap(), Command::FullReport(v1::FullReport {}));
@@ -368,7 +368,7 @@ async fn a_report_that_does_not_agree_is_asked_for_in_full() {
     let lease = rig.lease(&[]).await.unwrap();
     assert!(lease.volumes.iter().all(|volume| volume.volume != lost));
     assert_eq!(lease.volumes.len(), 4);
-    // A stream that does not begin with everything is asked for it.
+    // A stream that does not start with a full report is asked for one.
     let (reports, rest) = mpsc::channel(10);
     let stream = in_process(tokio_stream::wrappers::ReceiverStream::new(rest));
     let commands =
@@ -376,7 +376,7 @@ async fn a_report_that_does_not_agree_is_asked_for_in_full() {
     let mut second = Server { n: 1, reports, commands, volumes: server.volumes.clone(), sequence: 0 };
     second.report(false).await;
     assert_eq!(second.told().await.unwrap(), Command::FullReport(v1::FullReport {}));
-    // The stream before it no longer speaks for the server.
+    // The earlier stream has been replaced.
     server.report(true).await;
     let refused = server.told().await.unwrap_err();
     assert!(refused.message().contains("another stream"), "{refused}");
@@ -422,7 +422,7 @@ async fn a_server_that_falls_silent_is_dead_after_its_time_and_back_with_its_nex
     rig.lease(&[]).await.unwrap();
     rig.clock.advance(Duration::from_secs(9));
     rig.core.ready().unwrap();
-    // A clock that jumps looks to the master as if it had been held up itself: it may wait once more.
+    // The master treats a clock jump as its own stall and may restart the timeout, so keep advancing.
     rig.until(|core| {
         rig.clock.advance(Duration::from_secs(2));
         (core.ready().is_err() && !core.status().nodes[0].alive).then_some(())
@@ -442,7 +442,7 @@ async fn a_master_that_can_confirm_nothing_tells_readers_what_it_has() {
         let request = v1::VolumeMapRequest { limit: 10, as_it_stands, ..Default::default() };
         gateway.volume_map(Request::new(request))
     };
-    // One that knows nothing yet is no answer: others may know.
+    // An empty local map is not returned, because other masters may know more.
     let nothing = map(true).await.unwrap_err();
     assert_eq!(to_failure(&nothing).code, ErrorCode::Unavailable);
     assert!(map(false).await.unwrap().into_inner().volumes.is_empty());
@@ -455,7 +455,7 @@ async fn a_master_that_can_confirm_nothing_tells_readers_what_it_has() {
     assert!(map(false).await.is_err());
     let known = map(true).await.unwrap().into_inner();
     assert_eq!(known.volumes.len(), 4);
-    // It hears no server, so it calls none dead.
+    // It receives no heartbeats, so it reports no server as dead.
     assert!(known.volumes.iter().all(|volume| volume.members.iter().all(|member| member.alive)), "{known:?}");
     rig.core.shutdown().await;
 }
@@ -509,7 +509,7 @@ async fn volumes_are_made_and_sealed_when_an_operator_asks() {
     let made = made.unwrap().into_inner().volumes;
     let seen: Vec<_> = made.iter().map(|volume| (volume.id, volume.state())).collect();
     assert_eq!(seen, [(5, v1::VolumeState::Writable), (6, v1::VolumeState::Writable)]);
-    // All or none: there may be so many of a class.
+    // Creation is all or nothing, and the number of volumes per class is limited.
     for (count, code) in [(0, ErrorCode::InvalidArgument), (60, ErrorCode::PreconditionFailed)] {
         let refused = gateway.create_volumes(Request::new(create(count))).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, code, "{refused}");
@@ -532,7 +532,7 @@ async fn volumes_are_made_and_sealed_when_an_operator_asks() {
     rig.core.shutdown().await;
 }
 
-/// Nobody is there to be reached.
+/// A transport on which every call times out.
 struct Nobody;
 
 impl Transport for Nobody {
@@ -575,13 +575,13 @@ async fn a_lease_that_is_waited_for_is_not_granted_once_another_leads() {
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
     server.obey(4).await;
     let first = rig.lease(&[]).await.unwrap();
-    // All but one: there is something to be granted in the end, and others to be waited for.
+    // Avoid all volumes but one, so that the request waits for replacements but could still be granted.
     let avoid: Vec<u32> = first.volumes.iter().skip(1).map(|v| v.volume).collect();
     let waiting = tokio::spawn({
         let gateway = rig.as_role(Role::Gateway, 200);
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest { avoid })).await }
     });
-    // It has begun to wait: what it avoids is to be replaced.
+    // The create command shows that the request has started waiting.
     assert!(matches!(server.told().await.unwrap(), Command::Create(_)));
     rig.core.group.shutdown().await.unwrap();
     let refused = to_failure(&waiting.await.unwrap().unwrap_err());
@@ -615,7 +615,7 @@ async fn copies_that_hold_different_needles_for_long_complete_each_other_unasked
         };
         rig.until(are_heard).await;
         rig.clock.advance(COPIES_EVENED_AFTER);
-        // Shorter than a silence, and so often that the master looks again.
+        // Advance in steps shorter than the heartbeat timeout, and often enough for the survey to run again.
         for _ in 0..200 {
             tokio::time::sleep(Duration::from_millis(100)).await;
             rig.clock.advance(SURVEY_EVERY / 2);

@@ -1,4 +1,4 @@
-//! Volumes that an operator has made or sealed, though the masters would not do it by themselves yet.
+//! Operator commands that create or seal volumes before the planner would.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
@@ -13,31 +13,31 @@ use crate::limits::ACTIVE_VOLUMES_PER_CLASS_MAX;
 use crate::plan::{Unsealable, further, seal_now};
 use crate::state::{Command, Outcome, Refusal, State};
 
-/// Why no further volumes are made.
+/// Why creating volumes failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader makes volumes")]
     NotLeader,
-    /// None, or too many at once.
+    /// The count is zero or too large.
     #[error("{0} volumes asked for; from 1 to {VOLUMES_CREATED_AT_ONCE} are made at once")]
     Count(usize),
-    /// No server may have more.
+    /// The servers cannot take that many more volumes.
     #[error(
         "{possible} of {wanted} volumes could be made, so none was: each server has up to {ACTIVE_VOLUMES_PER_CLASS_MAX} of a class \
          that take writes, needs room for each, and must not have failed in the last minutes; `hay cluster status` says which \
          get no new volumes, and why"
     )]
     TooFew {
-        /// How many could be.
+        /// Number of volumes that could be created.
         possible: usize,
-        /// How many were asked for.
+        /// Number of volumes requested.
         wanted: usize,
     },
-    /// It could not be recorded.
+    /// The change could not be committed.
     #[error("the volumes could not be entered in the map")]
     Change(#[from] ChangeError),
-    /// They are made, and can't be shown.
+    /// Creation has started, but the result could not be read.
     #[error("the volumes are being made, and what became of them is not known")]
     Map(#[from] MapError),
 }
@@ -48,7 +48,7 @@ impl From<CreateError> for Failure {
             CreateError::NotLeader => ErrorCode::NotLeader,
             CreateError::Count(_) => ErrorCode::InvalidArgument,
             CreateError::TooFew { .. } => ErrorCode::PreconditionFailed,
-            // They may be there: nobody must ask for them again unseen.
+            // The volumes may exist, so the caller must not retry blindly.
             CreateError::Change(ChangeError::Propose(ProposeError::Unknown(_))) | CreateError::Map(_) => {
                 ErrorCode::DeadlineExceeded
             }
@@ -58,19 +58,19 @@ impl From<CreateError> for Failure {
     }
 }
 
-/// Why a volume is not sealed.
+/// Why sealing a volume failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
-    /// This master does not lead.
+    /// This master is not the leader.
     #[error("this master does not lead; the leader seals volumes")]
     NotLeader,
-    /// It can't be, as things are.
+    /// The volume cannot be sealed in its current state.
     #[error("volume {0} can't be sealed: {1}")]
     Unsealable(VolumeId, Unsealable),
-    /// It could not be begun.
+    /// The map change that starts the seal failed.
     #[error("the seal could not be begun")]
     Change(#[from] ChangeError),
-    /// It is begun, and can't be followed.
+    /// The seal has started, but the result could not be read.
     #[error("the volume is being sealed, and what became of it is not known")]
     Map(#[from] MapError),
 }
@@ -95,7 +95,8 @@ fn with_cause(code: ErrorCode, error: &dyn std::error::Error) -> Failure {
 }
 
 impl MasterCore {
-    /// Makes further writable volumes, all or none, and waits a little until their servers have them.
+    /// Creates `count` extra writable volumes, all or none, and waits briefly for their servers to create
+    /// them.
     ///
     /// # Errors
     /// See [`CreateError`].
@@ -127,9 +128,9 @@ impl MasterCore {
         Ok(self.volumes(&ids).await?.volumes)
     }
 
-    /// Seals a volume for good, or with `dry_run` says whether it could be done, and waits a little until its servers have taken
-    /// the seal: one that waits for some of them is still writable. Writers that have it leased are refused by the higher epoch,
-    /// and go to other volumes.
+    /// Seals a volume permanently, or with `dry_run` only checks that it can be sealed. Waits briefly for its
+    /// servers to persist the seal; if they have not by then, the volume is still reported as writable. The
+    /// higher epoch rejects writers that hold a lease on it, and they move to other volumes.
     ///
     /// # Errors
     /// See [`SealError`].
@@ -149,7 +150,7 @@ impl MasterCore {
         }
         if let Some(command) = command {
             match self.change(&command).await {
-                // Somebody else was faster.
+                // `Passed` means that a concurrent seal came first.
                 Ok(_) | Err(ChangeError::Refused(Refusal::Passed)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -160,22 +161,22 @@ impl MasterCore {
             |state: &State| state.volumes.get(&id).is_none_or(|volume| volume.state == VolumeState::Sealed);
         self.settled(is_sealed).await;
         let found = self.volumes(&[id]).await?.volumes.pop();
-        // One that held nothing goes from the map as soon as it is sealed.
+        // An empty volume is dropped from the map as soon as it is sealed.
         Ok(found.unwrap_or(VolumeInfo { state: VolumeState::Sealed, ..volume }))
     }
 
-    /// Waits until the map is as wished, but no longer than an operator likes to.
+    /// Waits until `is_so` holds for the state, for at most `VOLUME_CHANGE_WAIT`.
     async fn settled(&self, is_so: impl Fn(&State) -> bool) {
         let mut version = self.shared.version.clone();
         let wished = async {
             while !is_so(&self.shared.state.read()) {
-                // Without a sender this master closes.
+                // The sender is dropped when this master shuts down.
                 if version.changed().await.is_err() {
                     return;
                 }
             }
         };
-        // Late is no failure: who asked is told how it stands.
+        // A timeout is not an error. The caller gets the current state.
         let _ = tokio::time::timeout(VOLUME_CHANGE_WAIT, wished).await;
     }
 }

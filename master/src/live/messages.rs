@@ -7,140 +7,130 @@ use hay_common::model::{SizeClass, VolumeState};
 
 use crate::state::{Node, Part, Peer};
 
-/// One volume as one server reports it.
+/// One server's report of one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeReport {
-    /// Which volume.
     pub id: VolumeId,
     /// The highest epoch that the server has seen for it.
     pub epoch: Epoch,
-    /// Which contents it takes.
+    /// The size class of the contents that it stores.
     pub class: SizeClass,
-    /// Whether it takes appends there.
+    /// Whether this replica is writable or sealed.
     pub state: VolumeState,
-    /// Why it takes none although it is not sealed.
+    /// Why it rejects appends although it is not sealed.
     pub read_only_reason: Option<String>,
-    /// Bytes of the file.
+    /// Size of the volume file.
     pub size_bytes: u64,
-    /// Needles in it.
+    /// Number of needles.
     pub needles: u64,
     /// Bytes that compaction would free.
     pub garbage_bytes: u64,
-    /// It is not whole there yet.
+    /// Whether a repair is still copying needles to this replica.
     pub filling: bool,
-    /// It may have lost needles there.
+    /// Whether this replica may have lost needles.
     pub incomplete: bool,
-    /// What keeps it from being filled, or what the fill could not get.
+    /// What is blocking the repair, or which needles it could not fetch.
     pub fill_problem: Option<String>,
-    /// How often in a row the server itself failed to fill it.
+    /// Consecutive repair attempts that failed because of this server.
     pub fill_failures: u32,
-    /// The replica that did not take an append.
+    /// The replica that failed an append.
     pub failed_replica: Option<NodeId>,
-    /// Needles that are damaged there and not deleted.
+    /// Number of corrupt needles, excluding deleted ones.
     pub damaged: u32,
-    /// Where the first of them is in the server's file.
+    /// File offset of the first corrupt needle.
     pub first_damaged: u64,
-    /// When all of it was last read through, in milliseconds since 1970; 0: never.
+    /// Time of the last complete scrub, in Unix milliseconds. 0 if never.
     pub scrubbed_ms: u64,
-    /// A sum over the names of its needles, of a sealed volume.
+    /// Order-independent digest of the needle names. Only for sealed volumes.
     pub names: Option<u64>,
-    /// Since when that is so, on the leader's clock: entered as the report is taken in.
+    /// When `names` last changed, on the leader's clock. The leader sets this on receiving the report.
     pub names_since: Duration,
 }
 
 /// One heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Whether `volumes` are all that the server has.
+    /// Whether this starts a full report, which lists all of the server's volumes.
     pub full: bool,
-    /// Which server.
     pub node: NodeId,
-    /// What it says of itself.
+    /// The server's address, location and tier.
     pub info: Node,
-    /// What changed.
+    /// The volumes that changed, or all volumes in a full report.
     pub volumes: Vec<VolumeReport>,
-    /// What is gone.
+    /// Volumes that the server no longer has.
     pub removed: Vec<VolumeId>,
-    /// Free on its disk.
+    /// Free disk space, including the reserve.
     pub free_bytes: u64,
-    /// Of that, what it leaves free.
+    /// The free-space reserve.
     pub reserve_bytes: u64,
-    /// The whole.
+    /// Total disk capacity.
     pub total_bytes: u64,
-    /// Over all that it has.
+    /// Digest over all of the server's volumes.
     pub digest: u64,
-    /// Counts up.
+    /// Increases with each report.
     pub sequence: u64,
-    /// Whether more of the same full report follows.
+    /// Whether more parts of the same full report follow.
     pub partial: bool,
-    /// The run of the server; `None` where it does not say.
+    /// Identifies this run of the server process. `None` if the server does not send it.
     pub instance: Option<u128>,
 }
 
-/// What the map says of a volume that a server has reported.
+/// The map's entry for a volume, sent to a server that reported it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Confirmed {
-    /// Which.
     pub volume: VolumeId,
-    /// Its epoch.
     pub epoch: Epoch,
-    /// Whether it takes appends.
+    /// Whether the volume is being created, writable or sealed.
     pub state: VolumeState,
-    /// What the server holds of it; `None`: it is no member.
+    /// The server's role in the volume, or `None` if it is not a member.
     pub part: Option<Part>,
-    /// There is no such volume any more: nothing was acknowledged in it.
+    /// Whether the volume was dropped from the map. A dropped volume has no acknowledged data.
     pub gone: bool,
-    /// The whole replicas, the primary first.
+    /// The complete replicas, primary first.
     pub members: Vec<Peer>,
-    /// The map's version that says so.
+    /// The map version of this entry.
     pub changed: u64,
 }
 
-/// What goes down to a volume server.
+/// A command from the master to a volume server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Down {
-    /// Create a volume, durably, then report it.
+    /// Create a volume durably, then report it.
     Create {
-        /// Which.
         volume: VolumeId,
-        /// Its epoch.
         epoch: Epoch,
-        /// Which contents it takes.
+        /// The size class of the contents that it stores.
         class: SizeClass,
-        /// The servers that get it, the primary first.
+        /// The servers that will hold it, primary first.
         members: Vec<Peer>,
     },
-    /// What the map says of volumes that the server has.
+    /// The map's entries for volumes that the server holds.
     Confirm(Vec<Confirmed>),
-    /// Copy what is lacking of a sealed volume, durably, then report it.
+    /// Durably copy the missing needles of a sealed volume, then report it.
     Fill {
-        /// Which.
         volume: VolumeId,
-        /// Its epoch.
         epoch: Epoch,
-        /// Which contents it takes.
+        /// The size class of the contents that it stores.
         class: SizeClass,
-        /// Who holds it whole.
+        /// The replicas to copy from.
         sources: Vec<Peer>,
-        /// Who will be its members.
+        /// The volume's members after the repair.
         members: Vec<Peer>,
-        /// How large it will be.
+        /// Expected size of the finished replica.
         size_bytes: u64,
-        /// Whether each of them may have what no other has.
+        /// Whether the volume is mixed, so that each replica may hold needles that no other has.
         mixed: bool,
     },
-    /// Take the higher epoch, durably, and no further appends.
+    /// Persist the higher epoch and stop accepting appends.
     Seal {
-        /// Which.
         volume: VolumeId,
-        /// The epoch.
+        /// The new epoch.
         epoch: Epoch,
     },
-    /// Report everything.
+    /// Send a full report.
     FullReport,
-    /// A report was taken in.
+    /// Acknowledges a report.
     Acknowledge {
-        /// Which.
         sequence: u64,
     },
 }

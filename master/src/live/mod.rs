@@ -1,4 +1,5 @@
-//! What the leader knows from heartbeats: who lives, what each server holds. Gone with the leadership, learned anew.
+//! The leader's soft state, built from heartbeats: which servers are alive and what each holds. It is rebuilt
+//! in every term.
 
 mod messages;
 
@@ -23,44 +24,44 @@ use crate::terms::{Lengths, Terms};
 
 pub use messages::{Confirmed, Down, Report, VolumeReport};
 
-/// A server that has been heard of since this master leads.
+/// A server that has reported in the current term.
 #[derive(Debug)]
 pub struct LiveNode {
-    /// The stream that speaks for it. A later one takes its place.
+    /// Id of its current heartbeat stream. A newer stream replaces it.
     pub session: u64,
-    /// Where its commands go while it is connected.
+    /// The command channel, while the server is connected.
     commands: Option<mpsc::Sender<Down>>,
-    /// When it was last heard of.
+    /// Time of the last heartbeat.
     pub heard: Duration,
-    /// Room for what is written: free on its disk above its own reserve.
+    /// Free disk space above the reserve, which is available for writes.
     pub free_bytes: u64,
-    /// That reserve.
+    /// The free-space reserve.
     pub reserve_bytes: u64,
-    /// Free on its disk, the reserve included.
+    /// Free disk space, including the reserve.
     pub disk_free_bytes: u64,
-    /// The whole.
+    /// Total disk capacity.
     pub total_bytes: u64,
-    /// What it holds.
+    /// The volumes that it has reported.
     pub volumes: Holdings,
-    /// Whether a full report of this stream has come, all of it.
+    /// Whether all parts of a full report have arrived on this stream.
     pub complete: bool,
-    /// What a full report has named whose other parts are still to come: nothing is decided by what is in those.
+    /// The volumes listed so far by a multi-part full report. No volume is treated as missing until the last
+    /// part arrives.
     gathering: Option<HashSet<VolumeId>>,
-    /// From when on it is believed what it says of others: not while it tells what it met before it came back.
+    /// When its reports of other servers' failures start to count. Earlier ones may date from its own outage.
     trusted_from: Duration,
-    /// The run of the server that speaks.
+    /// Identifies the run of the server process on this stream.
     instance: Option<u128>,
-    /// The map's version of each volume that it was told.
+    /// The map version at which each volume was last confirmed to the server.
     confirmed: HashMap<VolumeId, u64>,
-    /// When a volume's command for an epoch was sent last: creating it for the first, sealing it for later ones.
+    /// When a create, seal or fill command was last sent for each volume and epoch.
     sent: HashMap<(VolumeId, Epoch), Duration>,
-    /// When it was first told to create a volume.
+    /// When the server was first asked to create each volume.
     asked: HashMap<VolumeId, Duration>,
 }
 
 impl LiveNode {
-    /// What a report says of replicas that failed, where the one before did not: a failure that is told again is not a new
-    /// one.
+    /// The replica failures in `report` that were not reported before.
     fn new_failures<'r>(&self, report: &'r Report) -> impl Iterator<Item = (NodeId, &'r VolumeReport)> {
         let is_new = |volume: &&VolumeReport| {
             self.volumes.get(volume.id).is_none_or(|before| before.failed_replica != volume.failed_replica)
@@ -70,79 +71,80 @@ impl LiveNode {
     }
 }
 
-/// The last that was said of a server that failed as a replica.
+/// The latest report that a server failed as a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accusation {
-    /// Who says so.
+    /// The server that reported the failure.
     pub by: NodeId,
-    /// In its words.
+    /// The error message in its report.
     pub reason: String,
-    /// When.
+    /// When the report arrived.
     pub at: Duration,
 }
 
-/// For how long two servers are kept apart.
+/// How long two servers are not paired in new volumes.
 const RIFT: Lengths = Lengths { least: NODE_SUSPECTED, most: NODE_SUSPECTED_MAX, calm: GROWTH_PAUSE_MAX };
 
-/// How long to wait after volumes that are likely to fail.
+/// Backoff before creating more volumes on suspected servers.
 const PAUSE: Lengths = Lengths { least: GROWTH_PAUSE, most: GROWTH_PAUSE_MAX, calm: GROWTH_CALM };
 
 fn pair(one: NodeId, other: NodeId) -> (NodeId, NodeId) {
     if one <= other { (one, other) } else { (other, one) }
 }
 
-/// What to do after a report.
+/// The result of processing a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Heard {
-    /// It is taken in.
+    /// The report was accepted.
     Known,
-    /// What is known of the server does not agree with what it has.
+    /// The leader's view does not match the server's volumes. Request a full report.
     AskFull,
-    /// Another stream speaks for the server now.
+    /// A newer stream from the same server has replaced this one.
     Replaced,
 }
 
-/// The leader's memory.
+/// The leader's soft state.
 #[derive(Debug, Default)]
 pub struct Live {
-    /// Since when this master leads.
+    /// When this term began or the leader last stalled. Heartbeat timeouts start no earlier.
     since: Duration,
     nodes: BTreeMap<NodeId, LiveNode>,
     last_session: u64,
-    /// Volumes that a writer could not write to although they look well, and until when they don't count.
+    /// Volumes that look healthy but failed for a writer, each with the time until which it does not count as
+    /// ready.
     suspects: HashMap<VolumeId, Duration>,
     /// Servers that failed as replicas.
     suspicions: Suspicions,
-    /// … and the last that was said of each.
+    /// The latest failure report about each of those servers.
     accusations: BTreeMap<NodeId, Accusation>,
-    /// Volumes that servers were told to seal, lately.
+    /// When each recent seal command was sent.
     seals: HashMap<VolumeId, Duration>,
-    /// Pairs of servers of which one has met a failure of the other on a volume that had never worked, whomever one believes:
-    /// no new volumes on both.
+    /// Pairs of servers that must not share new volumes, because one blamed the other for a volume that had
+    /// never worked. It does not matter which is at fault.
     rifts: Terms<(NodeId, NodeId)>,
-    /// Volumes that were made in spite of such doubts, and have not failed yet.
+    /// Volumes that were created on suspected servers and have not failed yet.
     doubtful: BTreeMap<VolumeId, (String, SizeClass)>,
-    /// Tiers and classes of which such a volume has failed.
+    /// Creation backoff for each tier and size class in which such a volume has failed.
     pauses: Terms<(String, SizeClass)>,
-    /// What changed in the map up to here was told to the servers that it concerns.
+    /// The map version up to which changes have been sent to the affected servers.
     told: u64,
-    /// Volumes that a server holds, or holds well, otherwise than when this was last asked for, or sealed ones with other needles.
+    /// Volumes whose presence, health or needle digest changed on some server since the last `take_news`.
     news: BTreeSet<VolumeId>,
 }
 
 impl Live {
-    /// Forgets everything: a leadership begins.
+    /// Resets the state at the start of a term.
     pub fn begin(&mut self, now: Duration) {
         *self = Self { since: now, last_session: self.last_session, ..Self::default() };
     }
 
-    /// This leader was held up itself: what it has not heard meanwhile may still be on its way, and nobody is called dead
-    /// for it.
+    /// Restarts all heartbeat timeouts after the leader itself has stalled, because heartbeats may still be
+    /// in transit.
     pub fn was_held_up(&mut self, now: Duration) {
         self.since = now;
     }
 
-    /// A stream begins for a server; one before it no longer counts.
+    /// Registers a new stream for a server, replacing any earlier one. Returns the session id.
     pub fn connect(&mut self, node: NodeId, commands: mpsc::Sender<Down>, now: Duration) -> u64 {
         self.last_session += 1;
         let fresh = LiveNode {
@@ -168,14 +170,15 @@ impl Live {
         self.last_session
     }
 
-    /// A stream ended. The server lives on until its time is over: it may come back at once.
+    /// Records the end of a stream. The server counts as alive until its timeout, because it may reconnect
+    /// immediately.
     pub fn disconnect(&mut self, node: NodeId, session: u64) {
         if let Some(known) = self.nodes.get_mut(&node).filter(|known| known.session == session) {
             known.commands = None;
         }
     }
 
-    /// Whether another run of the server speaks right now: two processes with one id.
+    /// Whether a different process with the same server id is currently reporting.
     pub fn is_taken(&self, node: NodeId, instance: Option<u128>, now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|known| {
             known.commands.is_some()
@@ -186,24 +189,26 @@ impl Live {
         })
     }
 
-    /// Takes a report in.
+    /// Processes a report.
     pub fn hear(&mut self, session: u64, report: Report, now: Duration) -> Heard {
         let Some(known) = self.nodes.get_mut(&report.node).filter(|known| known.session == session) else {
             return Heard::Replaced;
         };
         if now.saturating_sub(known.heard) > HEARTBEAT_GONE {
-            // It was paused or cut off, and has come back, if not by a new stream: what others met of it says nothing any more.
+            // The server is back on the same stream after a pause or partition. Discard the failures reported
+            // about it.
             self.suspicions.acquit(report.node);
             self.rifts.end(|(one, other)| *one == report.node || *other == report.node, now);
             if known.trusted_from <= now {
-                // What has waited on its way, and the calls that are about to fail, are from then.
+                // Its delayed reports, and its calls that are about to fail, also date from the outage.
                 known.trusted_from = now + HEARTBEAT_GONE;
             }
         }
         known.heard = now;
         known.instance = report.instance.or(known.instance);
         let is_trusted = known.trusted_from <= now;
-        // Of two that are told to seal, the first refuses what the other has under way: that is no failure.
+        // During a seal, the first replica to seal rejects the other's appends in flight. That is not a
+        // failure.
         let seals = &self.seals;
         let failures: Vec<(NodeId, VolumeId, String)> = known
             .new_failures(&report)
@@ -220,8 +225,9 @@ impl Live {
         if let Some(named) = &mut known.gathering {
             named.extend(report.volumes.iter().map(|volume| volume.id));
         }
-        // What a server says at first is no news: until it has said all, nothing is held against it.
-        // Not `complete`: that is taken back when a confirmation found no room.
+        // The first full report does not count as a change, because a server is not evaluated until that
+        // report is complete. `complete` is unsuitable here: it is also cleared when a confirmation does not
+        // fit in the queue.
         let is_news = known.trusted_from < Duration::MAX;
         for mut volume in report.volumes {
             let id = volume.id;
@@ -252,7 +258,7 @@ impl Live {
         };
         let heard = if is_known { Heard::Known } else { Heard::AskFull };
         for (node, volume, reason) in failures {
-            // One that has worked says nothing of the next one.
+            // The failure of a volume that has worked before does not predict that a new one will fail.
             let has_worked = self.has_worked(volume);
             if let Some(class) = self.doubtful.remove(&volume).filter(|_| !has_worked) {
                 self.pauses.begin(class, PAUSE, now);
@@ -268,39 +274,40 @@ impl Live {
         heard
     }
 
-    /// A copy was completed, or written anew: that its server once had more of it counts no more.
+    /// Clears a replica's rollback mark after it has caught up or been rebuilt.
     pub fn completed(&mut self, node: NodeId, volume: VolumeId) {
         let known = self.nodes.get_mut(&node);
         self.news.extend(known.and_then(|known| known.volumes.completed(volume)));
     }
 
-    /// The last that was said of a server that failed as a replica.
+    /// The latest report that `node` failed as a replica.
     pub fn accusation(&self, node: NodeId) -> Option<&Accusation> {
         self.accusations.get(&node)
     }
 
-    /// Whether every server that has a volume has said that it holds needles of it.
+    /// Whether every server that holds the volume has reported needles in it.
     fn has_worked(&self, volume: VolumeId) -> bool {
         self.nodes.values().filter_map(|known| known.volumes.get(volume)).all(|report| report.needles > 0)
     }
 
-    /// Whether one of two servers has met a failure of the other, lately.
+    /// Whether two servers must not be paired, because one recently blamed the other.
     pub fn are_apart(&self, one: NodeId, other: NodeId, now: Duration) -> bool {
         self.rifts.left(&pair(one, other), now).is_some()
     }
 
-    /// Whether any of these servers has met a failure of another of them, lately.
+    /// Whether any two of these servers must not be paired.
     pub fn any_apart(&self, servers: &[NodeId], now: Duration) -> bool {
         let later = |at: usize| servers.iter().skip(at + 1);
         servers.iter().enumerate().any(|(at, one)| later(at).any(|other| self.are_apart(*one, *other, now)))
     }
 
-    /// Whether a volume on these servers may be lost to its first append: they failed, or failed each other.
+    /// Whether a volume on these servers is likely to fail its first append, because one is unhealthy or two
+    /// must not be paired.
     pub fn is_doubtful(&self, servers: &[NodeId], now: Duration) -> bool {
         servers.iter().any(|node| !self.is_well(*node, now)) || self.any_apart(servers, now)
     }
 
-    /// A volume is in the map now.
+    /// Records a newly created volume, and tracks it if its servers are suspected.
     pub fn made(&mut self, id: VolumeId, volume: &NewVolume, now: Duration) {
         if self.is_doubtful(&volume.nodes, now) {
             self.doubtful.insert(id, (volume.class.tier.clone(), volume.class.size));
@@ -310,109 +317,111 @@ impl Live {
         }
     }
 
-    /// How long no more volumes are to be made in spite of doubts: the last ones have failed.
+    /// The remaining backoff before more volumes may be created on suspected servers.
     pub fn growth_pause(&self, tier: &str, size: SizeClass, now: Duration) -> Option<Duration> {
         self.pauses.left(&(tier.to_owned(), size), now)
     }
 
-    /// Whether a server failed as a replica, lately.
+    /// Whether a server recently failed as a replica.
     pub fn failed(&self, node: NodeId, now: Duration) -> bool {
         self.suspicions.failed(node, now)
     }
 
-    /// How many servers have met a failure of this one, lately.
+    /// How many servers have recently reported a failure of `node`.
     pub fn suspicion(&self, node: NodeId, now: Duration) -> usize {
         self.suspicions.weight(node, now)
     }
 
-    /// Whether a server speaks, and did so just now. A stream that is open says nothing: that of a server that is paused
-    /// or cut off is.
+    /// Whether a server has sent a full report and a very recent heartbeat. An open stream is not enough,
+    /// because a paused or partitioned server has one too.
     pub fn stands(&self, node: NodeId, now: Duration) -> bool {
         let is_there = |known: &LiveNode| now.saturating_sub(known.heard) < HEARTBEAT_GONE;
         self.speaks(node, now) && self.nodes.get(&node).is_some_and(is_there)
     }
 
-    /// Whether a server stands, and nobody has met a failure of it: new volumes are put there, and writers sent there first.
+    /// Whether a server is responsive and not suspected. Such servers are preferred for new volumes and in
+    /// leases.
     pub fn is_well(&self, node: NodeId, now: Duration) -> bool {
         self.stands(node, now) && !self.failed(node, now)
     }
 
-    /// Volumes that a server can't write to any more because of a fault there.
+    /// Volumes that are unwritable on `node` because of a local fault.
     pub fn failed_volumes(&self, node: NodeId) -> impl Iterator<Item = VolumeId> {
         self.nodes.get(&node).into_iter().flat_map(|known| known.volumes.failed())
     }
 
-    /// Volumes that are well on a server and hold nothing there, each with the server: those that writers use next, and what
-    /// is left over.
+    /// All healthy, empty replicas, as server and volume. They belong either to volumes that writers will use
+    /// next or to leftovers.
     pub fn blank_volumes(&self) -> impl Iterator<Item = (NodeId, VolumeId)> {
         self.nodes.iter().flat_map(|(node, known)| known.volumes.blank().map(|id| (*node, id)))
     }
 
-    /// Volumes that a server holds, or holds well, otherwise than when this was last asked for, or sealed ones with other needles.
+    /// Takes the volumes whose presence, health or needle digest changed on some server since the last call.
     pub fn take_news(&mut self) -> BTreeSet<VolumeId> {
         std::mem::take(&mut self.news)
     }
 
-    /// Up to which version of the map its changes were told.
+    /// The map version up to which changes have been sent to servers.
     pub fn told(&self) -> u64 {
         self.told
     }
 
-    /// The changes up to `version` are told; a new leader's servers hear of everything as they report it.
+    /// Marks changes up to `version` as sent. At the start of a term, servers get the current entries when
+    /// they report.
     pub fn tell(&mut self, version: u64) {
         self.told = self.told.max(version);
     }
 
-    /// Whether a server was told what the map's version `changed` says of a volume.
+    /// Whether a server has been sent a volume's entry at map version `changed` or later.
     pub fn was_told(&self, node: NodeId, volume: VolumeId, changed: u64) -> bool {
         self.nodes
             .get(&node)
             .is_some_and(|known| known.confirmed.get(&volume).is_some_and(|at| *at >= changed))
     }
 
-    /// What is known of a server.
     pub fn node(&self, node: NodeId) -> Option<&LiveNode> {
         self.nodes.get(&node)
     }
 
-    /// Whether a server is taken for living. Nobody is called dead before a full timeout of this leadership.
+    /// Whether a server is considered alive. No server counts as dead until a full timeout has passed in this
+    /// term.
     pub fn alive(&self, node: NodeId, now: Duration) -> bool {
         let heard = self.nodes.get(&node).map_or(self.since, |known| known.heard.max(self.since));
         now.saturating_sub(heard) < HEARTBEAT_TIMEOUT
     }
 
-    /// Whether a server has reported all that it has, lately.
+    /// Whether a server is alive and has sent a complete full report.
     pub fn speaks(&self, node: NodeId, now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|known| known.complete) && self.alive(node, now)
     }
 
-    /// Whether a server has reported a volume, be it long ago.
+    /// Whether a server has reported a volume, even if the server is now dead.
     pub fn holds(&self, node: NodeId, volume: VolumeId) -> bool {
         self.nodes.get(&node).is_some_and(|known| known.volumes.get(volume).is_some())
     }
 
-    /// A volume as a living server reports it.
+    /// A server's report of a volume, if the server is alive and has sent a full report.
     pub fn report(&self, node: NodeId, volume: VolumeId, now: Duration) -> Option<&VolumeReport> {
         self.nodes.get(&node).filter(|_| self.speaks(node, now)).and_then(|known| known.volumes.get(volume))
     }
 
-    /// The servers that have been heard of.
+    /// The servers that have reported in this term.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &LiveNode)> {
         self.nodes.iter().map(|(id, node)| (*id, node))
     }
 
-    /// A writer could not write to a volume.
+    /// Records that a writer failed to write to a volume.
     pub fn suspect(&mut self, volume: VolumeId, now: Duration) {
         self.suspects.retain(|_, until| *until > now);
         self.suspects.insert(volume, now + VOLUME_AVOIDED);
     }
 
-    /// Whether a writer could not write to a volume, lately.
+    /// Whether a writer recently failed to write to a volume.
     pub fn suspected(&self, volume: VolumeId, now: Duration) -> bool {
         self.suspects.get(&volume).is_some_and(|until| *until > now)
     }
 
-    /// Whether a command for a volume may be sent to a connected server (again).
+    /// Whether a command for this volume and epoch may be sent, or resent, to a connected server.
     pub fn due(&self, node: NodeId, volume: VolumeId, epoch: Epoch, now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|known| {
             known.complete
@@ -424,12 +433,12 @@ impl Live {
         })
     }
 
-    /// Since when a server has been told to create a volume, over this stream.
+    /// When a server was first asked to create a volume on its current stream.
     pub fn asked_to_create(&self, node: NodeId, volume: VolumeId) -> Option<Duration> {
         self.nodes.get(&node).and_then(|known| known.asked.get(&volume).copied())
     }
 
-    /// Sends a command; what finds no room is sent again later.
+    /// Queues a command. If the queue is full, the command is dropped and resent later.
     pub fn send(&mut self, node: NodeId, down: Down, now: Duration) {
         let Some(known) = self.nodes.get_mut(&node) else { return };
         if let Down::Create { volume, epoch, .. }
@@ -456,7 +465,7 @@ impl Live {
         {
             tracing::debug!(%node, %error, "a command to a volume server found no room");
             if !confirms.is_empty() {
-                // Nothing repeats it but a report of everything, which is asked for at the next heartbeat.
+                // Only a full report causes confirmations to be resent, so request one at the next heartbeat.
                 known.complete = false;
                 known.confirmed.clear();
             }

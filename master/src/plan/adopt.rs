@@ -1,7 +1,8 @@
-//! Volumes that servers have and the map does not: the masters that made them are lost, or knew more than these.
+//! Plans the adoption of volumes that servers hold but the map does not contain. The masters that created
+//! them are lost, or had a newer log than these.
 //!
-//! They come into the map only when an operator says so: a server that was away for long, or whose disk was copied, would otherwise
-//! bring back by itself what is gone.
+//! Adoption requires an operator. Otherwise a long-absent server or a copied disk would bring back deleted
+//! volumes by itself.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,53 +16,53 @@ use super::copies::{Copy, copies};
 use crate::live::VolumeReport;
 use crate::state::{Command, State, Volume};
 
-/// Why a volume is not entered.
+/// Why a volume is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Left {
-    /// They are two volumes.
+    /// The replicas have different size classes, so they belong to different volumes.
     #[error(
         "volume servers have different volumes under this number: one takes small contents, the other large ones"
     )]
     Differ,
-    /// It may not be merged yet.
+    /// The volume must be sealed before it can be merged.
     #[error("it takes what is stored now: seal it (`hay volume seal`), and ask again")]
     Open,
-    /// Its members are about to change.
+    /// A repair is about to change its members.
     #[error("it is being repaired: ask again when that is done")]
     Repaired,
-    /// There is no place for another member.
+    /// It already has the maximum number of members.
     #[error("it has as many copies as a volume can have")]
     Full,
 }
 
-/// One volume that is to be entered.
+/// The adoption of one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Adoption {
-    /// Which.
     pub volume: VolumeId,
-    /// Says so.
+    /// The command that adds it to the map.
     pub command: Command,
-    /// Needles of the largest copy.
+    /// Needle count of the largest replica.
     pub needles: u64,
-    /// Bytes of the largest copy.
+    /// Size of the largest replica.
     pub size_bytes: u64,
-    /// Whether it has fewer copies than it should.
+    /// Whether it will be under-replicated.
     pub lacks_copies: bool,
 }
 
-/// What is to be entered, and what is not.
+/// The volumes to adopt and the volumes to skip.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// In the order of their ids.
+    /// Volumes to adopt, in id order.
     pub adopted: Vec<Adoption>,
-    /// Likewise.
+    /// Skipped volumes, in id order.
     pub left: Vec<(VolumeId, Left)>,
 }
 
-/// Leaves out the ids that a server has and these masters never gave. Until that is done no volume may be made: two would have one id.
+/// The command that skips past reported volume ids that these masters never assigned. No volume may be
+/// created until it is applied, or two volumes could share an id.
 ///
-/// Where all ids that servers have are such as these masters gave too, because they had heard of an empty server first, what shows it is a
-/// volume that is two.
+/// If these masters heard from an empty server first, they may already have assigned all reported ids
+/// themselves. A duplicate id then triggers the skip instead.
 pub fn pass_over(view: &View<'_>) -> Option<Command> {
     let upto = view.live.nodes().map(|(_, known)| known.volumes.highest()).max()?;
     let last = view.state.last_volume;
@@ -72,20 +73,20 @@ pub fn pass_over(view: &View<'_>) -> Option<Command> {
     Some(Command::PassOver { upto: upto.max(VolumeId(last.saturating_add(1))) })
 }
 
-/// Whether ids may be given now. Masters that have no volume at all may be new ones of an old cluster: they let every server finish that has
-/// begun to say what it has.
+/// Whether volume ids may be assigned now. Masters with an empty map may be new masters of an existing
+/// cluster, so they wait until every connected server has finished its full report.
 pub(super) fn may_make(view: &View<'_>) -> bool {
     let is_speaking = |node| view.live.alive(node, view.now) && !view.live.speaks(node, view.now);
     pass_over(view).is_none()
         && !(view.state.volumes.is_empty() && view.live.nodes().any(|(node, _)| is_speaking(node)))
 }
 
-/// Volumes that take appends, and under whose numbers servers hold something that are no members. Members change only while a volume is
-/// sealed, so that is another volume, of masters before these.
+/// Open volumes whose id a non-member also holds with data. Members change only while a volume is sealed, so
+/// that replica belongs to a different volume, created by earlier masters.
 fn given_twice<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
     let mut found = BTreeMap::new();
     for (node, known) in view.live.nodes().filter(|(node, _)| view.live.speaks(*node, view.now)) {
-        // As for what is left over: this is asked all the time, and most servers have what they should.
+        // Fast path, as in `strays`: this runs on every plan, and most servers hold no extra volumes.
         if known.volumes.count() <= view.state.held_count(node) {
             continue;
         }
@@ -97,10 +98,11 @@ fn given_twice<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
     found
 }
 
-/// Whether a server has a volume of which these masters know nothing.
+/// Whether a reported volume is unknown to these masters.
 ///
-/// They may have given its id themselves, before they heard of those that had it already, and dropped their own volume since; so where
-/// ids were ever left out what holds anything is taken for unknown, though it may be what is left of a volume that is gone.
+/// They may have assigned the same id before hearing from its holders, and dropped their own volume since. So
+/// once any ids have been skipped, every non-empty replica outside the map counts as unknown, although it may
+/// be left over from a dropped volume.
 pub(super) fn is_unknown(state: &State, report: &VolumeReport) -> bool {
     !state.volumes.contains_key(&report.id)
         && (!state.is_gone(report.id) || !state.passed_over.is_empty() && report.needles > 0)
@@ -119,17 +121,18 @@ fn held<'a>(view: &View<'a>, is_wanted: impl Fn(NodeId, &VolumeReport) -> bool) 
     held
 }
 
-/// The volumes that servers have and these masters know nothing of.
+/// The reported volumes that are unknown to these masters.
 pub fn unknown(view: &View<'_>) -> Vec<VolumeId> {
-    // Not looked for at every status: servers may have hundreds of thousands.
+    // Avoid the scan on every status request, because servers may hold hundreds of thousands of volumes.
     if view.state.passed_over.is_empty() && pass_over(view).is_none() {
         return Vec::new();
     }
     held(view, |_, report| is_unknown(view.state, report)).into_keys().collect()
 }
 
-/// Copies of a volume that is in the map without them: it was entered before their servers were there, or masters that are lost have put them in
-/// the places of its members. Where a copy is left that has everything, and only another is missing, a repair does it better.
+/// Whether a non-member's replica should be added to a volume that is already in the map. Either the volume
+/// was adopted before this server reported, or the lost masters had made the server a member. If a complete
+/// replica exists and another member is merely absent, a repair is the better choice.
 fn is_late(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bool {
     let is_needed = |volume: &Volume| {
         let copies = copies(view, report.id, volume);
@@ -139,7 +142,7 @@ fn is_late(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bool {
                 view.state.fills(report.id).next().is_none()
                     && (!is_sound || volume.members.len() < usize::from(volume.class.replicas))
             }
-            // Nobody is left who could seal it, and it was sealed long ago.
+            // No member is left to seal it, and this replica shows that it was already sealed.
             VolumeState::Writable => !copies.iter().any(Copy::is_there) && has_seen_seal(report),
             VolumeState::Creating => false,
         }
@@ -153,12 +156,13 @@ fn is_late(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bool {
         })
 }
 
-/// Only sealed volumes are filled.
+/// Whether the replica shows that the volume was sealed. Only sealed volumes are repaired, so `filling`
+/// counts too.
 fn has_seen_seal(report: &VolumeReport) -> bool {
     report.state == VolumeState::Sealed || report.filling
 }
 
-/// What would bring all volumes into the map that servers have.
+/// Plans the adoption of all reported volumes and replicas that are missing from the map.
 pub fn adoptions(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let wanted = |node, report: &VolumeReport| is_unknown(view.state, report) || is_late(view, node, report);
@@ -171,9 +175,11 @@ pub fn adoptions(view: &View<'_>) -> Plan {
     plan
 }
 
-/// What would have servers be members of the volumes under whose numbers they hold something. Nobody can tell whether that is another volume, of
-/// masters before these, or what a repair gave up or replaced. Of the first kind much can't be read otherwise; of the second kind a copy too many harms
-/// nobody, but what was deleted since is there again, as garbage.
+/// Plans a merge, which makes every server that holds data under a volume's id a member of that volume.
+///
+/// Such a replica may be a different volume from earlier masters, or a stale replica left by a repair, and
+/// the two look the same. In the first case, the merge is the only way to read its data. In the second, the
+/// extra replica is harmless, but needles deleted since come back as garbage.
 pub fn merges(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_left_over = |node, report: &VolumeReport| {
@@ -222,12 +228,14 @@ fn merge(view: &View<'_>, id: VolumeId, held: &[(NodeId, &VolumeReport)]) -> Res
     })
 }
 
-/// Members are those that have seen the highest epoch: every change of members raises it, and whoever had left by then never heard of it.
-/// Others are added only where these are too few, or none of them is sure to have everything: a copy too many harms nobody. One that was
-/// being filled comes last. As a member it gives that up, and is a copy that may lack needles.
+/// Chooses the members of an adopted volume. They are the servers with the highest epoch, because every
+/// membership change raises it and former members never saw the new one. Other holders are added only if
+/// there are too few members or none is known to be complete; an extra replica is harmless. An unfinished
+/// repair target comes last. As a member it abandons the repair and counts as incomplete.
 fn adoption(view: &View<'_>, id: VolumeId, mut held: Vec<(NodeId, &VolumeReport)>) -> Result<Adoption, Left> {
     if held.iter().any(|(_, report)| report.needles > 0) {
-        // What was acknowledged stands in each copy. One that is empty beside others is another volume, or has lost all.
+        // Every replica holds all acknowledged needles, so an empty one beside non-empty ones is a different
+        // volume or has lost its data.
         held.retain(|(_, report)| report.needles > 0);
     }
     held.sort_by_key(|(node, report)| (report.filling, Reverse(report.epoch), !report.is_well(), *node));
@@ -250,7 +258,7 @@ fn adoption(view: &View<'_>, id: VolumeId, mut held: Vec<(NodeId, &VolumeReport)
     let is_sealed = held.iter().any(|(_, report)| has_seen_seal(report));
     let nodes = chosen.iter().map(|(node, _)| *node).collect();
     let known = view.state.volumes.get(&id);
-    // Nobody can tell copies of one volume from two volumes of one number, unless they hold the same.
+    // Replicas that differ could be two volumes with the same id, so mark the volume as mixed.
     let command = match known.is_none() && hold_the_same(&chosen) {
         true => Command::Adopt { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
         false => Command::Mix { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
@@ -266,15 +274,15 @@ fn adoption(view: &View<'_>, id: VolumeId, mut held: Vec<(NodeId, &VolumeReport)
     })
 }
 
-/// Also where it is only one.
+/// Whether all replicas report the same needle digest and count. True for a single replica.
 fn hold_the_same(copies: &[(NodeId, &VolumeReport)]) -> bool {
     let names = |(_, report): &(NodeId, &VolumeReport)| report.names.map(|names| (names, report.needles));
     let all: BTreeSet<_> = copies.iter().map(names).collect();
     copies.len() == 1 || all.len() == 1 && !all.contains(&None)
 }
 
-/// Volumes in which nothing was written, and whose ids others have who hold something: these masters gave them before they had heard of
-/// those. They are sealed, and go as all empty ones do.
+/// Empty volumes whose id another server holds with data. These masters assigned the id before hearing from
+/// that server. Such volumes are sealed and then dropped like any empty volume.
 pub(super) fn disputed<'a>(view: &View<'a>) -> impl Iterator<Item = (VolumeId, &'a Volume)> {
     let is_useless =
         |(id, volume): &(VolumeId, &Volume)| view.writable(*id, volume) && view.is_blank(*id, volume);

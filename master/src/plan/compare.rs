@@ -1,12 +1,14 @@
-//! Whether the copies of a sealed volume hold the same needles, by sums over their names.
+//! Compares the replicas of a sealed volume by the digests of their needle names.
 //!
-//! That they do not is no proof of a loss: a delete reaches one after the other, and of an append that failed some may have what
-//! nobody was told is stored. Which of them is right nobody can tell, so not a needle is dropped for it. After a while, in which
-//! deletes come to their end, they complete each other; only what differs all the same is for people to look at.
+//! A difference does not prove data loss. Deletes reach replicas one at a time, and a failed append can leave
+//! an unacknowledged needle on some of them. The master cannot tell which replica is right, so it never drops
+//! a needle. After a delay that lets deletes finish, the replicas copy missing needles from each other. Only
+//! differences that remain are reported to operators.
 //!
-//! One that has less than its server once said has lost something, and no delete explains it: it is completed at once.
+//! A replica that is shorter than previously reported has lost data, which no delete explains. It is repaired
+//! immediately.
 //!
-//! Mixed volumes are none of these: see `mixed.rs`.
+//! Mixed volumes are handled separately, in `mixed.rs`.
 
 use std::time::Duration;
 
@@ -19,25 +21,26 @@ use crate::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
 use crate::live::VolumeReport;
 use crate::state::{Part, Volume};
 
-/// The servers that have held other needles than the largest copy for so long that people should know, the one that holds least
+/// The servers whose replica has differed from the largest one for long enough to warn operators, smallest
 /// first.
 pub fn differing(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
     differing_since(view, id, volume, COPIES_DIFFER_AFTER)
 }
 
-/// Those that have for longer than deletes under way explain, or were set back: they are to be completed.
+/// The servers that need a catch-up repair: those whose replica was rolled back, or else those that have
+/// differed for longer than deletes in progress can explain.
 pub(super) fn uneven(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
     let set_back = set_back(view, id, volume);
     if set_back.is_empty() { differing_since(view, id, volume, COPIES_EVENED_AFTER) } else { set_back }
 }
 
-/// Whether copies hold other needles now, be it for a moment.
+/// Whether the replicas differ now, however briefly.
 pub(super) fn differ_now(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     !differing_since(view, id, volume, Duration::ZERO).is_empty() || !set_back(view, id, volume).is_empty()
 }
 
-/// The servers that once had more of a volume than now, where another can give it to them. Where none has anything they are not: completed from nothing they
-/// would count as whole.
+/// The servers whose replica was rolled back, provided that another replica can supply data. If all replicas
+/// are empty, none is returned, because a repair would copy nothing and then mark the target complete.
 fn set_back(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
     let copies = comparable(view, id, volume);
     let has_another = copies.len() > 1 && copies.last().is_some_and(|(_, most)| most.needles > 0);
@@ -45,7 +48,8 @@ fn set_back(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
     nodes.filter(|node| has_another && view.is_set_back(*node, id)).collect()
 }
 
-/// Whether a copy that calls itself whole holds other needles than a replica that does, too, or was set back: then it is not completed yet.
+/// Whether a repair target that reports itself complete still needs the repair, because it was rolled back or
+/// differs from another healthy replica.
 pub(super) fn holds_others(view: &View<'_>, id: VolumeId, volume: &Volume, node: NodeId) -> bool {
     if view.state.mixed.contains(&id) {
         return may_lack(view, id, volume, node);
@@ -62,7 +66,8 @@ pub(super) fn holds_others(view: &View<'_>, id: VolumeId, volume: &Volume, node:
     names(node).is_some_and(|own| others.any(|names| names != own))
 }
 
-/// Only what holds the same for `patience` is compared.
+/// The servers whose digest differs from the largest replica's. Only digests unchanged for `patience` are
+/// compared.
 fn differing_since(view: &View<'_>, id: VolumeId, volume: &Volume, patience: Duration) -> Vec<NodeId> {
     let is_settled = |report: &VolumeReport| view.now.saturating_sub(report.names_since) >= patience;
     let copies = comparable(view, id, volume).into_iter();
@@ -73,7 +78,8 @@ fn differing_since(view: &View<'_>, id: VolumeId, volume: &Volume, patience: Dur
     copies.into_iter().filter(|(_, names)| *names != largest).map(|(node, _)| node).collect()
 }
 
-/// The replicas that call themselves whole and have taken the volume's seal, the one that holds least first; none while any is being filled.
+/// The healthy replicas that are sealed in the current epoch, smallest first. Empty during a repair and for
+/// mixed volumes.
 fn comparable<'a>(view: &View<'a>, id: VolumeId, volume: &Volume) -> Vec<(NodeId, &'a VolumeReport)> {
     let is_mixed = view.state.mixed.contains(&id);
     if volume.state != VolumeState::Sealed || is_mixed || view.state.fills(id).next().is_some() {

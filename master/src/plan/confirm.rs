@@ -1,5 +1,5 @@
-//! What servers are told of the volumes that they have: whether they are still members, and of what. A replica of several is
-//! nothing until it has heard so.
+//! Replica confirmation: sends servers the map's entries for the volumes that they hold. A replica of a
+//! replicated volume accepts no appends until it is confirmed.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,18 @@ use hay_common::model::VolumeState;
 use super::View;
 use crate::live::Confirmed;
 
-/// What the map says of volumes to a server that has reported them; those that it was told already are left out.
+/// The confirmations for volumes that `node` has reported, excluding those already sent.
 pub fn confirm(view: &View<'_>, node: NodeId, volumes: impl IntoIterator<Item = VolumeId>) -> Vec<Confirmed> {
     volumes.into_iter().filter_map(|id| confirmed(view, node, id)).collect()
 }
 
-/// In the place of a version of the map: what is gone changes no more, unless somebody turns out to have it and it is adopted.
+/// Sentinel map version for a dropped volume. Its entry never changes again, unless a replica turns up and is
+/// adopted.
 const FOR_GOOD: u64 = u64::MAX;
 
 fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
     let Some(volume) = view.state.volumes.get(&id) else {
-        // An id that was never given may still be: then the next version of the map says something else.
+        // An unassigned id may still be assigned, and a later map version is then sent.
         let gone = view.state.is_gone(id);
         let (told, changed) = if gone { (FOR_GOOD, FOR_GOOD) } else { (0, view.state.version) };
         let unknown = Confirmed {
@@ -27,7 +28,7 @@ fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
             epoch: hay_common::ids::Epoch(0),
             state: VolumeState::Sealed,
             part: None,
-            // What these masters have never made is no business of theirs.
+            // These masters never report a volume as dropped unless they created it.
             gone,
             members: Vec::new(),
             changed,
@@ -48,12 +49,12 @@ fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
     })
 }
 
-/// What has changed in the map since it was told last, for those that have the volumes; and what is left of volumes that are
-/// in the map no more.
+/// The confirmations due to each server: map changes not yet sent to a volume's holders, and entries for
+/// empty replicas of volumes that are no longer in the map.
 pub(super) fn changes(view: &View<'_>) -> Vec<(NodeId, Vec<Confirmed>)> {
     let mut due = Vec::new();
     for (id, _) in view.state.changed_after(view.live.told()) {
-        // Also one that is silent: it may only be paused, and what it has not heard by then it would never hear.
+        // Include unresponsive servers. One may only be paused, and would otherwise never get the change.
         let holders = view.live.nodes().filter(|(node, _)| view.live.holds(*node, id));
         due.extend(holders.map(|(node, _)| (node, id)));
     }

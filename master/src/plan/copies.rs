@@ -1,4 +1,4 @@
-//! What the copies of a sealed volume are worth.
+//! Classifies the health of a sealed volume's replicas.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
@@ -7,30 +7,31 @@ use super::View;
 use crate::live::VolumeReport;
 use crate::state::{Part, Volume};
 
-/// One server that has, or should have, a copy.
+/// A replica that a server holds or should hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Copy {
     pub node: NodeId,
     pub worth: Worth,
-    /// Its file can't be written to, or is damaged: it can only be written anew.
+    /// Whether its file is unwritable or corrupt, so that it must be rebuilt.
     pub unfit: bool,
-    /// Needles that it has.
+    /// Its needle count.
     pub needles: u64,
 }
 
-/// What is known of a copy.
+/// The health of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Worth {
     Whole,
-    /// It has missed a seal, and nothing else: it is told again and again, and no source until it has taken it.
+    /// It missed a seal but no data. The seal is resent, and the replica is not a repair source until it has
+    /// persisted it.
     Behind,
-    /// It knows of every needle, and some are damaged, or it can't be written to.
+    /// It knows every needle, but some are corrupt or the file is unwritable.
     Damaged,
-    /// There, but it may lack needles.
+    /// It is present but may be missing needles.
     Lacking,
-    /// Its server is there without it.
+    /// Its server is reporting but does not have the volume.
     Gone,
-    /// Nothing is known of its server.
+    /// Its server is dead or has not sent a full report.
     Lost,
 }
 
@@ -50,27 +51,27 @@ impl Copy {
         Self { node, worth, unfit, needles: report.map_or(0, |report| report.needles) }
     }
 
-    /// Every needle that was acknowledged can be read there.
+    /// Whether every acknowledged needle is readable from it.
     pub fn is_sound(&self) -> bool {
         matches!(self.worth, Worth::Whole | Worth::Behind)
     }
 
-    /// Nothing is unknown of what it lacks.
+    /// Whether it knows every needle of the volume, even if some are unreadable.
     pub fn knows_all(&self) -> bool {
         self.is_sound() || self.worth == Worth::Damaged
     }
 
-    /// Something can be read there.
+    /// Whether it is present, so that at least some needles are readable.
     pub fn is_there(&self) -> bool {
         !matches!(self.worth, Worth::Gone | Worth::Lost)
     }
 
-    /// It counts as one of the copies that there should be.
+    /// Whether it counts towards the volume's replica count.
     pub fn counts(&self) -> bool {
         self.is_sound() || self.worth == Worth::Lacking && !self.unfit
     }
 
-    /// It can only be replaced, or written anew where it is.
+    /// Whether it must be replaced or rebuilt in place.
     pub fn must_be_rebuilt(&self) -> bool {
         self.worth == Worth::Gone || self.is_there() && self.unfit
     }
@@ -80,13 +81,13 @@ fn is_behind(report: &VolumeReport, volume: &Volume) -> bool {
     report.epoch < volume.epoch || report.state != VolumeState::Sealed
 }
 
-/// Those of a volume; a server that is being filled for the first time has none.
+/// The replicas of a volume, excluding new repair targets.
 pub(super) fn copies(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<Copy> {
     let members = volume.members.iter().filter(|member| member.part.is_copy());
     members.map(|member| Copy::of(view, id, volume, member.node)).collect()
 }
 
-/// The parts of a volume that are being completed, by their servers.
+/// Whether `node` is an existing member that is being repaired in place.
 pub(super) fn is_completing(volume: &Volume, node: NodeId) -> bool {
     volume.members.iter().any(|member| member.node == node && member.part == Part::Completing)
 }

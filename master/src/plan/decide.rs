@@ -1,4 +1,4 @@
-//! What the leader should propose, and what should go down to the volume servers.
+//! The leader's planner: decides which commands to propose and which to send to volume servers.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,16 @@ use crate::limits::VOLUME_CREATE_PATIENCE;
 use crate::live::{Down, VolumeReport};
 use crate::state::{Command, Job, Part, Volume};
 
-/// What to do next. Deciding again after it is done decides nothing new.
+/// The leader's next actions. Planning again after they have taken effect yields nothing new.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// To be proposed.
+    /// Commands to propose to the Raft group.
     pub commands: Vec<Command>,
-    /// To be sent.
+    /// Commands to send to volume servers.
     pub down: Vec<(NodeId, Down)>,
 }
 
-/// What to do next.
+/// Computes the leader's next actions.
 pub fn decide(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     plan.commands.extend(pass_over(view));
@@ -56,7 +56,7 @@ pub fn decide(view: &View<'_>) -> Plan {
             plan.down.push((node, Down::Confirm(std::mem::replace(&mut news, rest))));
         }
     }
-    // A new volume could get the id of one that a server has.
+    // Create nothing while a new id could collide with a volume that a server holds.
     let new = if may_make(view) { growth(view) } else { Vec::new() };
     if !new.is_empty() {
         plan.commands.push(Command::Create(new));
@@ -64,13 +64,14 @@ pub fn decide(view: &View<'_>) -> Plan {
     plan
 }
 
-/// A volume opens once every member has it; members that don't are told again. Where one is dead, or lives and can't make
-/// it, the volume is given up: no writer knows of it yet, and another one costs nothing.
+/// Opens a new volume once every member has created it, and resends the command to those that have not.
+/// Abandons it if a member is dead or fails to create it in time. That is safe because no writer knows the
+/// volume yet, and a replacement is cheap.
 fn creating(view: &View<'_>, id: VolumeId, volume: &Volume, plan: &mut Plan) {
     let was_opened =
         |r: &VolumeReport| r.needles > 0 || r.epoch > volume.epoch || r.state == VolumeState::Sealed;
     if !view.state.passed_over.is_empty() && reports(view, id, volume).any(was_opened) {
-        // By other masters, who are lost and knew more than these: it may hold anything.
+        // Lost masters with a newer log already opened it, so it may hold data.
         plan.commands.push(Command::Opened { volume: id, epoch: volume.epoch });
         return;
     }
@@ -102,9 +103,9 @@ fn cannot_create(view: &View<'_>, id: VolumeId, node: NodeId) -> bool {
     view.live.report(node, id, view.now).is_none() && (!view.live.alive(node, view.now) || is_late)
 }
 
-/// A full volume is sealed, one that is full of garbage, and one that a member took out of service for good. So is one of which a replica
-/// can't be written to, be it the only one, or of several has lost the end of what it had, whether it knows that or not: only sealed volumes are
-/// compared and repaired.
+/// Seals a writable volume if it is full, has too much garbage, or was already sealed by a member. Also seals
+/// it if a replica is lost or unwritable (even the only one), or if one of several replicas has lost data,
+/// knowingly or not. Only sealed volumes can be compared and repaired.
 fn writable(view: &View<'_>, id: VolumeId, volume: &Volume, is_littered: bool, plan: &mut Plan) {
     if view.state.sealing(id).is_some() {
         return;
@@ -134,11 +135,12 @@ pub(super) fn seal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Command {
     Command::Seal { volume: id, epoch: volume.epoch, fence }
 }
 
-/// Sealed volumes that are empty have no use. An append needs all members, and each of them has durably refused any since: so
-/// nothing was acknowledged there, whoever still has a lease. All must say so: a disk may have forgotten what it had synced.
+/// Removes sealed volumes that are empty. An append needs every member, and each has durably refused appends
+/// since the seal, so nothing was acknowledged, even if leases remain. All members must report the volume
+/// empty, because a disk can lose synced writes.
 fn emptied(view: &View<'_>) -> impl Iterator<Item = Command> {
     let is_useless = |node: NodeId, id: VolumeId, volume: &Volume| {
-        // Each is found once for each member.
+        // A volume appears once per member, so consider only the primary's entry.
         volume.members.first().is_some_and(|member| member.node == node)
             && volume.state == VolumeState::Sealed
             && view.state.fills(id).next().is_none()
@@ -149,7 +151,7 @@ fn emptied(view: &View<'_>) -> impl Iterator<Item = Command> {
         let volume = view.state.volumes.get(&id).filter(|volume| is_useless(node, id, volume))?;
         Some(Command::Remove { volume: id, epoch: volume.epoch })
     });
-    // The others as soon as these are done.
+    // The next plan handles the rest.
     found.take(PROPOSAL_COMMANDS_MAX)
 }
 
@@ -159,20 +161,22 @@ fn has_lost_a_replica(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         Some(report) => report.read_only_reason.is_some(),
         None => !view.live.alive(node, view.now) || view.live.speaks(node, view.now),
     };
-    // Without a survivor there is nobody to fence it, and nobody to write to it either: they may all come back.
+    // Without a survivor the volume can be neither fenced nor written to, and all members may still return.
     let has_survivor = volume.members.iter().any(|member| report(member.node).is_some());
     has_survivor && volume.members.iter().any(|member| is_lost(member.node))
 }
 
-/// Whether a member has durably taken a seal.
+/// Whether a member has persisted the seal for `epoch`.
 fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
     report.epoch >= epoch && report.state == VolumeState::Sealed && !report.filling
 }
 
-/// A volume is sealed once a member has durably taken the higher epoch: an append needs all of them, so one is enough
-/// to fence it, and none is too few. Members that live should all have answered, so that the map does not say less than
-/// they know. Not waited for is one that others could not reach, which hears of it when it comes back, and one whose own
-/// disk has failed: it may never be able to answer.
+/// Completes a seal once a member has persisted the higher epoch. An append needs every member, so exactly
+/// one is required to fence the volume.
+///
+/// It also waits for the other live members, so that the map is not behind what they know. It does not wait
+/// for a member that others could not reach, which learns of the seal on its return, or for one whose disk
+/// has failed, which may never answer.
 fn sealing(view: &View<'_>, id: VolumeId, epoch: Epoch, plan: &mut Plan) {
     let Some(volume) = view.state.volumes.get(&id) else { return };
     let (mut answered, mut waited_for) = (0, 0);
@@ -186,7 +190,7 @@ fn sealing(view: &View<'_>, id: VolumeId, epoch: Epoch, plan: &mut Plan) {
                     plan.down.push((member.node, Down::Seal { volume: id, epoch }));
                 }
             }
-            // Gone, or it has lost the volume: it can't acknowledge appends either.
+            // The member is dead or has lost the volume, so it cannot acknowledge appends either.
             None => {}
         }
     }
@@ -195,8 +199,8 @@ fn sealing(view: &View<'_>, id: VolumeId, epoch: Epoch, plan: &mut Plan) {
     }
 }
 
-/// A server is told to fill itself until it reports the volume sealed in the epoch of the repair. Only one that is whole then
-/// takes another one's place.
+/// Drives one repair. The command is resent until the target reports the volume sealed in the repair's epoch.
+/// The target replaces another member only if its copy is complete.
 fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeId>, plan: &mut Plan) {
     let Some(volume) = view.state.volumes.get(&id) else { return };
     let report = view.live.report(target, id, view.now);
@@ -212,8 +216,8 @@ fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeI
         && report.is_some_and(|report| report.state == VolumeState::Sealed && report.is_well())
         && !holds_others(view, id, volume, target)
     {
-        // It was completed while another fill began, with a higher epoch. That one may wait for this copy, and nobody else be
-        // there to copy from.
+        // The target finished while another repair raised the epoch, so just send it the new epoch. The other
+        // repair may be waiting for this replica, and there may be no other source.
         if view.live.due(target, id, volume.epoch, view.now) {
             plan.down.push((target, Down::Seal { volume: id, epoch: volume.epoch }));
         }
@@ -221,14 +225,14 @@ fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeI
     }
     let mixed = view.state.mixed.contains(&id);
     if mixed && is_completing(volume, target) && report.is_none() {
-        // A new file would pass for the one that it has lost, or that can't be opened.
+        // A new file would be mistaken for the one that the target has lost or cannot open.
         return;
     }
     let is_source = |node: NodeId| node != target && view.live.report(node, id, view.now).is_some();
     let replicas = volume.members.iter().filter(|member| member.part == Part::Replica);
     let sources: Vec<_> =
         replicas.filter(|m| is_source(m.node)).map(|member| view.state.peer(member.node)).collect();
-    // One whose file is damaged, or can't be written to, is written anew, from what can be read of it where nobody else has it.
+    // A corrupt or unwritable replica is rebuilt, from its own readable needles if there is no other source.
     let has_own = report.is_some_and(VolumeReport::is_unfit);
     if sources.is_empty() && !has_own || !view.live.due(target, id, volume.epoch, view.now) {
         return;

@@ -1,5 +1,5 @@
-//! Volumes that take appends though much of what they hold was deleted, or though they are larger than they should be: servers give room back only of
-//! sealed ones.
+//! Selects writable volumes to seal because they hold much garbage or exceed their target size. Servers
+//! reclaim space only from sealed volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::state::Volume;
 
 type Open<'a> = (VolumeId, &'a Volume);
 
-/// Those that are sealed for it: writers can do without them.
+/// The volumes to seal for these reasons. Writers can do without all of them.
 pub(super) fn littered(view: &View<'_>) -> BTreeSet<VolumeId> {
     let open: Vec<Open<'_>> =
         view.state.open_volumes().filter(|(id, volume)| view.writable(*id, volume)).collect();
@@ -26,10 +26,11 @@ fn is_worthwhile(garbage: u64, of: u64) -> bool {
     garbage.saturating_mul(100) > of.saturating_mul(COMPACT_GARBAGE_PERCENT)
 }
 
-/// One of each server and class at a time, while another one is ready there: then growth makes the next. Those that are large enough come first.
+/// Selects at most one volume per server and size class, and only while another is ready there; `growth` then
+/// creates the replacement. Volumes that have reached their target size come first.
 ///
-/// Garbage counts by what a full volume has, not by what is in this one: where much is deleted soon, volumes would be sealed young, and there
-/// would be ever more small ones.
+/// Garbage is measured against the target size, not the current size. Otherwise a workload with early deletes
+/// would seal volumes while they are small, and their number would keep growing.
 fn replaceable(view: &View<'_>, open: &[Open<'_>]) -> Vec<VolumeId> {
     let mut by_server: BTreeMap<(NodeId, SizeClass), Vec<Open<'_>>> = BTreeMap::new();
     for (id, volume) in open {
@@ -58,8 +59,9 @@ fn is_ready(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         && volume.members.iter().all(|member| takes_more(member.node))
 }
 
-/// Where a disk is full nobody can write to them, and it may be that nothing else makes room again. None where all of them would not make
-/// enough for a new volume: what little comes back by other ways could not be used without them.
+/// Selects volumes with enough garbage on full disks. They are unwritable anyway, and compacting them may be
+/// the only way to free space. Selects none on a server where compacting them all would not free enough for a
+/// new volume, because space freed in other ways would then be unusable.
 fn on_full_disks(view: &View<'_>, open: &[Open<'_>]) -> BTreeSet<VolumeId> {
     let mut by_server: BTreeMap<NodeId, (u64, Vec<VolumeId>)> = BTreeMap::new();
     for (id, volume) in open {
@@ -67,7 +69,8 @@ fn on_full_disks(view: &View<'_>, open: &[Open<'_>]) -> BTreeSet<VolumeId> {
             let live = view.live.node(member.node).filter(|live| live.free_bytes < NEEDLE_BYTES_MAX as u64);
             let report = view.live.report(member.node, *id, view.now);
             let (Some(live), Some(report)) = (live, report) else { continue };
-            // A compaction has half of the reserve for what it copies, or half of what is free.
+            // Compaction may use the free space, except for half of the reserve, or half of the free space if
+            // that is less.
             let room = live.disk_free_bytes.saturating_sub(live.reserve_bytes.min(live.disk_free_bytes) / 2);
             let copied = report.size_bytes.saturating_sub(report.garbage_bytes);
             if copied <= room && is_worthwhile(report.garbage_bytes, report.size_bytes) {

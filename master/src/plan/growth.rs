@@ -1,4 +1,4 @@
-//! New volumes before they are needed, and on which servers.
+//! Creates volumes ahead of demand and chooses their servers.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,23 @@ use super::placement::{are_crowded, placement, places};
 use super::{Fill, SIZES, View};
 use crate::state::{Class, NewVolume, Volume};
 
-/// Ready and existing volumes of one class on one primary.
+/// Numbers of ready volumes and of all active volumes, for one size class on one primary.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Count {
     pub ready: usize,
     pub all: usize,
 }
 
-/// Where the volumes are that writers can use, and those that will be.
+/// Counts of the open volumes by server, including those still being created.
 #[derive(Default)]
 pub(super) struct Census {
     counts: BTreeMap<(NodeId, SizeClass), Count>,
-    /// The servers of each ready volume, the primary first.
+    /// The servers of each ready volume, primary first.
     ready: Vec<(SizeClass, Vec<NodeId>)>,
 }
 
 impl Census {
-    /// `stands`: whether a server may be counted on.
+    /// Counts the open volumes. A volume is ready only if `stands` accepts all of its servers.
     pub fn of(view: &View<'_>, stands: impl Fn(NodeId) -> bool) -> Self {
         let mut census = Self::default();
         for (id, volume) in view.state.open_volumes() {
@@ -41,12 +41,13 @@ impl Census {
                 VolumeState::Creating => are_there,
                 VolumeState::Writable | VolumeState::Sealed => view.writable(id, volume) && are_there,
             };
-            // Where one of its servers is full, writers are refused although others may have room.
+            // One full member makes appends fail, even if the others have space.
             let has_room = fill == Fill::Roomy && nodes.iter().all(|node| view.has_room(*node));
             let is_ready = is_there && has_room && !view.live.suspected(id, view.now);
             let count = census.counts.entry((primary.node, volume.class.size)).or_default();
             count.ready += usize::from(is_ready);
-            // One that waits for a server that is dead comes back with it, and must not keep others from being made.
+            // A volume with a dead member may become writable again, but must not block the creation of
+            // others meanwhile.
             count.all += usize::from(fill != Fill::Full && view.state.sealing(id).is_none() && are_alive);
             if is_ready {
                 census.ready.push((volume.class.size, nodes));
@@ -68,7 +69,7 @@ impl Census {
         self.counts.get(&(node, size)).copied().unwrap_or_default()
     }
 
-    /// Ready volumes of a class with that primary that the other server has too.
+    /// Number of ready volumes of a class that have `primary` as their primary and `other` as a member.
     pub fn pairs(&self, primary: NodeId, other: NodeId, size: SizeClass) -> usize {
         let shared = |(_, nodes): &&(SizeClass, Vec<NodeId>)| {
             nodes.first() == Some(&primary) && nodes.contains(&other)
@@ -76,35 +77,35 @@ impl Census {
         self.ready.iter().filter(|(class, _)| *class == size).filter(shared).count()
     }
 
-    /// Ready volumes of a class on a server.
+    /// Number of ready volumes of a class on a server.
     pub fn load(&self, node: NodeId, size: SizeClass) -> usize {
         self.ready.iter().filter(|(class, nodes)| *class == size && nodes.contains(&node)).count()
     }
 
-    /// Whether writers of a class can do without a server.
+    /// Whether some ready volume of the class does not involve `node`.
     fn can_do_without(&self, node: NodeId, size: SizeClass) -> bool {
         self.ready.iter().any(|(class, nodes)| *class == size && !nodes.contains(&node))
     }
 
-    /// Whether writers of a class have a volume on some of these servers.
+    /// Whether some ready volume of the class has its primary among `servers`.
     fn has_any(&self, size: SizeClass, servers: &[NodeId]) -> bool {
         let is_there = |nodes: &[NodeId]| nodes.first().is_some_and(|primary| servers.contains(primary));
         self.ready.iter().any(|(class, nodes)| *class == size && is_there(nodes))
     }
 }
 
-/// Growth before need, in each tier: every server with room has its volumes of each class ready, and successors for those
-/// that are nearly full or that writers can't use. Whichever server fails, writers have a volume of each class without it,
-/// where there are servers enough. Servers that have failed each other get no volumes together.
+/// Plans new volumes ahead of demand, in each tier. Every server with free space gets ready volumes of each
+/// class, including successors for those that are nearly full or unusable. Given enough servers, each class
+/// has a volume that avoids any given server. Servers that blamed each other are not paired.
 ///
-/// Where too few are above suspicion the others that speak must do: a suspicion is a guess, and without volumes nothing is
-/// written for sure. But then only what writers need is made, and when the last ones have failed, after a pause that grows:
-/// where servers fail each other indeed, every volume is lost to its first append.
+/// If too few servers are unsuspected, suspected ones are used, because a suspicion may be wrong and without
+/// volumes all writes fail. Only the volumes that writers need are created then, with a growing backoff after
+/// failures: if the servers really cannot work together, every new volume fails its first append.
 pub(super) fn growth(view: &View<'_>) -> Vec<NewVolume> {
     tiers(view).iter().flat_map(|(tier, there)| in_tier(view, tier, there)).collect()
 }
 
-/// Those servers of each tier that may get volumes.
+/// The servers that may get new volumes, by tier.
 pub(super) fn tiers<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
     let mut tiers: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for node in candidates(view) {
@@ -115,8 +116,8 @@ pub(super) fn tiers<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
     tiers
 }
 
-/// Volumes in which nothing was written and whose copies stand closer together than they must, while writers have better ones:
-/// growth would not make them now.
+/// Empty volumes whose replicas share a zone or rack unnecessarily, now that better-placed volumes are ready.
+/// `growth` would no longer create them.
 pub(super) fn superseded<'a>(view: &View<'a>) -> Vec<(VolumeId, &'a Volume)> {
     let mut found = Vec::new();
     for (tier, there) in tiers(view) {
@@ -161,8 +162,8 @@ fn in_tier(view: &View<'_>, tier: &str, there: &[NodeId]) -> Vec<NewVolume> {
     in_turn(new)
 }
 
-/// One of each class, then the next of each: servers make them in this order, one after the other, and writers that have none wait
-/// for both.
+/// Interleaves the size classes. Servers create volumes one at a time in this order, and a writer without a
+/// lease waits for both classes.
 fn in_turn(new: Vec<NewVolume>) -> Vec<NewVolume> {
     let mut counts: BTreeMap<SizeClass, usize> = BTreeMap::new();
     let numbered = new.into_iter().map(|volume| {
@@ -175,8 +176,9 @@ fn in_turn(new: Vec<NewVolume>) -> Vec<NewVolume> {
     numbered.into_iter().map(|(_, volume)| volume).collect()
 }
 
-/// On servers that are `well`, of those that are `there`. Volumes that stand closer together than they must, because a server
-/// elsewhere is under suspicion, only as writers need them: a volume keeps its places for good.
+/// Plans volumes on the healthy servers, `well`, which are a subset of the candidates, `there`. A placement
+/// that shares a zone or rack only because a server is suspected is used only if writers have no other
+/// volume, since placement is permanent.
 fn grow(
     view: &View<'_>,
     census: &mut Census,
@@ -211,7 +213,7 @@ fn grow(
     }
 }
 
-/// The servers of a volume that does without one of them.
+/// Chooses servers for a volume that avoids `node`.
 fn without(
     view: &View<'_>,
     census: &Census,
@@ -225,7 +227,8 @@ fn without(
     placement(view, census, primary, size, &others)
 }
 
-/// What writers need, on whoever speaks: where they have nothing, one volume of each server, since some may do.
+/// Fallback if writers have no volume of this class: plans one volume per candidate server, including
+/// suspected ones, since some of them may work.
 fn tide_over(
     view: &View<'_>,
     census: &mut Census,
@@ -260,22 +263,22 @@ pub(super) fn new_volume(view: &View<'_>, size: SizeClass, nodes: Vec<NodeId>) -
 /// Why a server gets no new volumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Excluded {
-    /// It is not heard, or has not said yet all that it has.
+    /// It is unresponsive or has not finished its full report.
     Silent,
-    /// Its disk is full up to its reserve, or nearly.
+    /// Its free space is at or near the reserve.
     NoRoom,
-    /// So many volumes of which it is a member have failed there, by its own fault.
+    /// This many of its volumes have failed because of local faults.
     Broken(usize),
-    /// Others have met a failure of it, lately.
+    /// Other servers recently reported it as failing.
     Suspected,
 }
 
-/// Why a server gets no new volumes, where it gets none.
+/// Why a server gets no new volumes, or `None` if it is eligible.
 pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     if !view.live.stands(node, view.now) {
         return Some(Excluded::Silent);
     }
-    // Not those that a repair has taken elsewhere.
+    // Do not count volumes that a repair has moved to another server.
     let is_member = |id: &VolumeId| {
         let volume = view.state.volumes.get(id);
         volume.is_some_and(|volume| volume.members.iter().any(|member| member.node == node))
@@ -290,13 +293,13 @@ pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     }
 }
 
-/// Whether new volumes may be put on a server: it is registered, connected, has said what it holds, has room, and has not
-/// failed lately.
+/// Whether a server may get new volumes: it is registered, responsive, fully reported, has free space and has
+/// not failed recently.
 pub(super) fn usable(view: &View<'_>, node: NodeId) -> bool {
     view.state.nodes.contains_key(&node) && excluded(view, node).is_none()
 }
 
-/// The same of servers that others may have met a failure of.
+/// The servers that are usable, or that would be if they were not suspected.
 pub(super) fn candidates(view: &View<'_>) -> impl Iterator<Item = NodeId> {
     let does = |node: &NodeId| matches!(excluded(view, *node), None | Some(Excluded::Suspected));
     view.state.nodes.keys().copied().filter(does)

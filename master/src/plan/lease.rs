@@ -1,4 +1,4 @@
-//! Which volumes a writer gets.
+//! Selects the volumes for a write lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,43 +12,45 @@ use super::placement::{are_crowded, places_by_tier};
 use super::{Fill, SIZES, View};
 use crate::state::{Places, Volume};
 
-/// Why a lease does not cover every class.
+/// Why a lease does not cover every size class.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shortage {
     /// No volume server has reported yet.
     NoServers,
-    /// In no tier there are as many volume servers as a new volume needs.
+    /// No tier has as many volume servers as a new volume needs.
     TooFew {
-        /// The tier that has most.
+        /// The tier with the most servers.
         tier: String,
-        /// How many it has that can take a volume, if there is room.
+        /// Number of its servers that could take a volume, ignoring free space.
         there: usize,
-        /// How many there must be.
+        /// Number of servers required.
         wanted: usize,
     },
-    /// There would be enough, if they had room above their reserves.
+    /// There are enough servers, but too few have free space above their reserve.
     NoRoom {
-        /// How many have.
+        /// Number of servers with free space.
         roomy: usize,
-        /// How many there must be.
+        /// Number of servers required.
         wanted: usize,
     },
-    /// New volumes were lost to their first appends.
+    /// Recently created volumes failed their first appends.
     Failing {
-        /// Which contents can't be written.
+        /// The size class that has no writable volume.
         size: SizeClass,
-        /// When the next are made.
+        /// Time until the next volumes are created.
         wait: Duration,
-        /// What was said last of a server that failed.
+        /// The most recent failure report.
         reason: String,
     },
-    /// Volumes are being made, or all are avoided.
+    /// Volumes of this class are still being created, or the writer avoids all of them.
     NotYet(SizeClass),
 }
 
-/// Up to [`WRITE_LEASE_VOLUMES_MAX`] writable volumes: as many of each class, spread over primaries. `turn` moves the
-/// start, so that not all writers use the same. Whichever one server fails, there is a volume of each class without it,
-/// where the cluster has one; it stands as far in front as can be, for that is where a writer goes on.
+/// Selects up to [`WRITE_LEASE_VOLUMES_MAX`] writable volumes, with an equal share for each size class,
+/// spread over primaries. `turn` rotates the starting point so that writers use different volumes.
+///
+/// For every server, the lease includes a volume of each class that avoids it, if the cluster has one. Such
+/// volumes are listed as early as possible, because writers fail over in list order.
 pub fn select(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Vec<LeasedVolume> {
     let mut chosen = Vec::new();
     let places = places_by_tier(view);
@@ -82,13 +84,14 @@ fn is_leasable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     view.writable(id, volume) && view.fill(id, volume) != Fill::Full
 }
 
-/// What is not good is leased only where there is nothing better.
+/// A volume's preference in leases. Only volumes of the best available rank are leased.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Good,
-    /// Its servers stand closer together than they must: made while one elsewhere was under suspicion.
+    /// Its replicas share a zone or rack unnecessarily, because another server was suspected when it was
+    /// created.
     Crowded,
-    /// A server of it is full, has just gone or has just failed.
+    /// One of its servers is full, unresponsive or suspected.
     Doubtful,
 }
 
@@ -105,7 +108,7 @@ fn rank(view: &View<'_>, places: &BTreeMap<&str, Places>, volume: &Volume) -> Ra
     }
 }
 
-/// One of each primary in turn.
+/// Orders the candidates round-robin by primary.
 fn spread(by_primary: BTreeMap<NodeId, Vec<Candidate>>, turn: usize) -> Vec<Candidate> {
     let mut lists: Vec<_> = by_primary.into_values().map(Vec::into_iter).collect();
     let count = lists.len().max(1);
@@ -120,7 +123,8 @@ fn spread(by_primary: BTreeMap<NodeId, Vec<Candidate>>, turn: usize) -> Vec<Cand
     }
 }
 
-/// The first; then those that leave fewest servers that all chosen ones need; then by their order.
+/// Picks the first candidate, then repeatedly the one that leaves the fewest servers common to all picked
+/// volumes. Ties keep the input order.
 fn covering(mut candidates: Vec<Candidate>, most: usize) -> Vec<LeasedVolume> {
     let mut chosen = Vec::new();
     let mut needed: Option<Vec<NodeId>> = None;
@@ -143,12 +147,12 @@ fn covering(mut candidates: Vec<Candidate>, most: usize) -> Vec<LeasedVolume> {
     chosen
 }
 
-/// Whether a lease has a volume for every class.
+/// Whether a lease has a volume for every size class.
 pub fn covers_all(volumes: &[LeasedVolume]) -> bool {
     SIZES.iter().all(|size| volumes.iter().any(|volume| volume.class == *size))
 }
 
-/// Why `volumes` do not cover every class; `None` where they do.
+/// Why `volumes` do not cover every size class, or `None` if they do.
 pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let missing = SIZES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
     let wanted = usize::from(view.state.configuration.replicas);
@@ -176,14 +180,15 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     }
 }
 
-/// Servers of a tier that can take volumes, but for their disks; and those of them that have room.
+/// Server counts for one tier: those that could take volumes if they had free space, and those that also have
+/// it.
 #[derive(Default)]
 struct Tier {
     there: usize,
     roomy: usize,
 }
 
-/// In the words of the server that met it.
+/// The most recent failure report, with the address of the server that sent it.
 fn last_failure(view: &View<'_>) -> String {
     let said = view.state.nodes.keys().filter_map(|node| view.live.accusation(*node));
     let last = said.max_by_key(|accusation| accusation.at);

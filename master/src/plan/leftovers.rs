@@ -1,4 +1,4 @@
-//! What is left over: volume servers that will not come back, and files that are no copies of their volumes any more.
+//! Finds leftovers: servers that are permanently gone, and stale replica files.
 
 use hay_common::ids::{NodeId, VolumeId};
 
@@ -8,13 +8,13 @@ use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
 use crate::state::Command;
 
-/// Whether a server is dead and has no part of any volume: nothing would be lost without it in the registry.
+/// Whether a server is dead and a member of no volume, so that removing it from the registry loses nothing.
 fn is_gone(view: &View<'_>, node: NodeId) -> bool {
     view.state.held_count(node) == 0 && !view.live.alive(node, view.now)
 }
 
-/// A server that came back with an empty directory is a new one at the address of the old one, which nobody will look for there any
-/// more. Should it come back elsewhere after all, it is registered anew.
+/// Forgets dead servers without volumes whose address a new server now uses, as after a restart with an empty
+/// directory. If the old server returns elsewhere, it is registered again.
 pub(super) fn succeeded(view: &View<'_>) -> impl Iterator<Item = Command> {
     let is_taken = |own: NodeId, address: &str| {
         let mut others =
@@ -26,31 +26,31 @@ pub(super) fn succeeded(view: &View<'_>) -> impl Iterator<Item = Command> {
         .map(|(node, _)| Command::Forget { node: *node })
 }
 
-/// The addresses of servers that are dead and have no part of any volume: an operator knows whether they come back.
+/// The addresses of dead servers without volumes. Only an operator knows whether they will return.
 pub fn gone(view: &View<'_>) -> Vec<String> {
     let gone = view.state.nodes.iter().filter(|(node, _)| is_gone(view, **node));
     gone.map(|(_, info)| info.address.clone()).take(STATUS_VOLUMES_MAX).collect()
 }
 
-/// Files of a server that are no copies of their volumes: what a repair has given up, or what another copy has taken the place of.
+/// The stale replica files on one server, left by repairs that were cancelled or that replaced them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Strays {
-    /// Which server.
     pub node: NodeId,
-    /// How many volumes.
+    /// Number of stale replicas.
     pub count: usize,
-    /// The first of them.
+    /// Their volume ids, up to `STATUS_VOLUMES_MAX`.
     pub first: Vec<VolumeId>,
-    /// Bytes of their files.
+    /// Total size of their files.
     pub bytes: u64,
 }
 
-/// Those of all servers that speak. They stay, for they may hold what all copies have lost (docs/design/replication.md).
+/// The stale replicas on all reporting servers. They are never deleted automatically, because they may hold
+/// needles that every member has lost (docs/design/replication.md).
 pub fn strays(view: &View<'_>) -> Vec<Strays> {
     let mut found = Vec::new();
     for (node, known) in view.live.nodes().filter(|(node, _)| view.live.speaks(*node, view.now)) {
-        // Only who has more than it should is looked at: a server may have a hundred thousand volumes. What hides behind a volume that
-        // the server has lost shows when that is repaired.
+        // Scan only servers that hold more volumes than the map assigns them, because a server can have
+        // 100,000. A lost volume can mask a stale one in this count until it is repaired.
         if known.volumes.count() <= view.state.held_count(node) {
             continue;
         }

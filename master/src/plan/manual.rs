@@ -1,4 +1,4 @@
-//! What an operator may ask for that no other plan would do yet: further volumes, and the seal of one that is well.
+//! Plans for operator commands: creating extra volumes and sealing a healthy one.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -10,11 +10,12 @@ use super::growth::{Census, new_volume, tiers};
 use super::placement::{are_crowded, placement, places};
 use crate::state::{Command, NewVolume};
 
-/// Up to `count` further volumes of a class, each where there are fewest: on servers that are well and have room for all of them, and
-/// no closer together than they must be. Fewer where no server may have more.
+/// Plans up to `count` extra volumes of a class, each on the primary with the fewest. Uses only healthy
+/// servers with space for all planned volumes, and never shares a zone or rack unnecessarily. Returns fewer
+/// if no server may take more.
 pub fn further(view: &View<'_>, size: SizeClass, count: usize) -> Vec<NewVolume> {
     if !may_make(view) {
-        // In a moment there are ids for them that no server has.
+        // Collision-free ids will be available shortly.
         return Vec::new();
     }
     let mut census = Census::of(view, |node| view.live.is_well(node, view.now));
@@ -28,7 +29,7 @@ pub fn further(view: &View<'_>, size: SizeClass, count: usize) -> Vec<NewVolume>
     new
 }
 
-/// The servers of the next one.
+/// Chooses the servers for the next volume.
 fn next(
     view: &View<'_>,
     census: &Census,
@@ -55,28 +56,28 @@ fn next(
     })
 }
 
-/// Whether a server has room for one more than those that are planned for it already.
+/// Whether a server has space for one volume more than those already planned for it.
 fn has_room_for_another(view: &View<'_>, new: &[NewVolume], node: NodeId) -> bool {
     let planned = new.iter().filter(|volume| volume.nodes.contains(&node)).count() as u64;
     let wanted = view.policy.free_bytes_min.saturating_mul(planned + 1);
     view.live.node(node).is_some_and(|live| live.free_bytes >= wanted)
 }
 
-/// Why a volume can't be sealed now.
+/// Why a volume cannot be sealed now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unsealable {
     /// There is no such volume.
     #[error("there is no such volume")]
     Unknown,
-    /// It is not there everywhere yet.
+    /// Some members have not created it yet.
     #[error("the volume is still being made; nothing was written to it")]
     NotOpened,
-    /// Nobody could fence it.
+    /// No member is available to fence it.
     #[error("no server that holds the volume is there, and only they can seal it: bring one back first")]
     NoServer,
 }
 
-/// What begins to seal a volume; `None` where it is sealed, or about to be.
+/// The command that starts sealing a volume, or `None` if it is already sealed or being sealed.
 ///
 /// # Errors
 /// See [`Unsealable`].

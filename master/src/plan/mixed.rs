@@ -1,5 +1,6 @@
-//! Volumes of which each member may hold what no other has: see [`State::mixed`](crate::state::State::mixed). They complete each other one at a
-//! time, and are volumes like any once all members hold the same. What a copy says of itself, that it lacks nothing, counts for nothing before.
+//! Planning for mixed volumes, in which each member may hold needles that no other has; see
+//! [`State::mixed`](crate::state::State::mixed). Members copy from each other one at a time, and the mark is
+//! cleared once all match. Until then, a replica's own claim to be complete is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,21 +15,21 @@ use super::repair::{Cancelled, Irreparable};
 use crate::live::VolumeReport;
 use crate::state::{Command, Member, Part, Volume};
 
-/// What each member that is there holds: a sum over the names. `None`: it can't say.
+/// The needle digest of each reporting member, or `None` if it has none for the current epoch.
 pub type Held = BTreeMap<NodeId, Option<u64>>;
 
-/// Some of these volumes, in the order of their ids.
+/// The result of scanning one page of mixed volumes, in id order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Mixed {
-    /// Those that are mixed no more, and in which epoch.
+    /// Volumes whose replicas now match, with their epochs.
     pub alike: Vec<(VolumeId, Epoch)>,
-    /// Those of which a copy is to be completed.
+    /// Volumes with a replica that needs a catch-up repair.
     pub uneven: Vec<(VolumeId, Held)>,
-    /// The last that was looked at; `None`: there are no more.
+    /// The last volume scanned, or `None` if no more remain.
     pub last: Option<VolumeId>,
 }
 
-/// Looks at up to `count_max` of them with ids above `after`.
+/// Scans up to `count_max` mixed volumes with ids above `after`.
 pub fn mixed(view: &View<'_>, after: VolumeId, count_max: usize) -> Mixed {
     let later = (Bound::Excluded(after), Bound::Unbounded);
     let ids: Vec<VolumeId> = view.state.mixed.range(later).copied().take(count_max).collect();
@@ -45,7 +46,7 @@ pub fn mixed(view: &View<'_>, after: VolumeId, count_max: usize) -> Mixed {
     seen
 }
 
-/// The replicas that are there.
+/// The reports of the volume's ordinary replicas that are present.
 fn there<'a>(
     view: &View<'a>,
     id: VolumeId,
@@ -56,13 +57,15 @@ fn there<'a>(
     replicas.filter_map(move |member| Some((member.node, live.report(member.node, id, now)?)))
 }
 
-/// A sum over what a copy holds that has taken the seal in the volume's epoch: it takes nothing any more, and was not left behind.
+/// A replica's needle digest, if it is sealed in the volume's current epoch. Such a replica accepts no
+/// appends and is not stale.
 fn names(report: &VolumeReport, volume: &Volume) -> Option<u64> {
     let is_closed = report.state == VolumeState::Sealed && !report.filling && report.epoch == volume.epoch;
     report.names.filter(|_| is_closed)
 }
 
-/// Whether all members are there and hold the same. Whether one has lost something does not matter: then no other has it either.
+/// Whether all members are present and hold the same needles. An incomplete replica does not matter then,
+/// because no other has the missing needles either.
 fn are_alike(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     let held: BTreeSet<_> = there(view, id, volume)
         .map(|(_, report)| names(report, volume).map(|names| (names, report.needles)))
@@ -74,22 +77,23 @@ fn are_alike(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         && !held.contains(&None)
 }
 
-/// Whether a copy may get what it lacks where it is. One that lacks needles, and whose file has no place for a large one, is of two volumes that
-/// are too large for one file: it would be told in vain for ever.
+/// Whether a replica can be repaired in place. An incomplete replica without space for a large needle is
+/// excluded: the two merged volumes do not fit in one file, so the repair would be retried forever.
 fn may_gain(view: &View<'_>, report: &VolumeReport) -> bool {
     let has_places =
         report.size_bytes.saturating_add(2 * NEEDLE_BYTES_MAX as u64) <= view.policy.volume_bytes_max;
     !report.filling && !report.is_unfit() && (!report.incomplete || has_places)
 }
 
-/// The copy that is completed next: of those that can be, the one that holds least, so that it lacks something of another.
+/// The next replica to repair: the smallest eligible one, which is certain to be missing needles that another
+/// has.
 pub(super) fn least(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<NodeId> {
     let (mut held, mut fit) = (BTreeSet::new(), Vec::new());
     for (node, report) in there(view, id, volume) {
         let names = names(report, volume);
         held.insert(names);
         if may_gain(view, report) {
-            // It is about to take the seal, and no source before.
+            // It has not persisted the seal yet and cannot be a source until then, so wait.
             names?;
             fit.push((report.needles, node));
         }
@@ -99,13 +103,14 @@ pub(super) fn least(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<No
     fit.into_iter().min().filter(|_| is_due).map(|(_, node)| node)
 }
 
-/// Whether a copy that is being completed may still lack what another has.
+/// Whether a repair target may still be missing needles that another replica has.
 pub(super) fn may_lack(view: &View<'_>, id: VolumeId, volume: &Volume, node: NodeId) -> bool {
     let own = view.live.report(node, id, view.now).and_then(|report| report.names);
     there(view, id, volume).any(|(_, report)| own.is_none() || report.names != own)
 }
 
-/// The addresses of members that are away, or have lost their copies: what only they hold can't be read, nor be copied.
+/// The addresses of members that are absent or have lost their replica. Needles that only they hold can be
+/// neither read nor copied.
 pub fn awaited(view: &View<'_>, count_max: usize) -> BTreeSet<String> {
     let volumes = view.state.mixed.iter().take(count_max);
     let volumes = volumes.filter_map(|id| view.state.volumes.get(id).map(|volume| (*id, volume)));
@@ -114,17 +119,21 @@ pub fn awaited(view: &View<'_>, count_max: usize) -> BTreeSet<String> {
     lost.map(|copy| view.state.peer(copy.node).address).collect()
 }
 
-/// Whether a server may be about to say what it has: nobody has been heard when a master begins to lead.
+/// Whether a server counts as alive but has not sent a full report yet, as at the start of every term.
 pub(super) fn is_quiet(view: &View<'_>, node: NodeId) -> bool {
     view.live.alive(node, view.now) && !view.live.speaks(node, view.now)
 }
 
-/// What takes a member from a mixed volume that is lost for good, as an operator says: with it goes what no other has. `None` where it is no
-/// member, or the volume is not mixed: then a repair does what is to be done.
+/// Plans the removal of a member that an operator has declared permanently lost from a mixed volume. Needles
+/// that only it held are lost. Returns `None` if the server is not a member or the volume is not mixed, in
+/// which case an ordinary repair applies.
 ///
 /// # Errors
-/// `NoServer` where nobody is called so; `Needed` where the others can have what it holds; `Unheard` where it may yet answer; `NoSource` where no
-/// other is there; `Several` where an address is not enough.
+/// - `NoServer` if no server has this id or address.
+/// - `Needed` if its replica is still available to copy from.
+/// - `Unheard` if it may still report.
+/// - `NoSource` if no other replica is present.
+/// - `Several` if the address is ambiguous.
 pub fn lose(
     view: &View<'_>,
     id: VolumeId,
@@ -136,7 +145,8 @@ pub fn lose(
         return Err(Irreparable::NoServer);
     }
     let report = |node: NodeId| view.live.report(node, id, view.now);
-    // A server that was wiped comes back at its old address with another id, and may get the next copy. Asked once more, nobody means that one.
+    // A wiped server returns at its old address with a new id and may become the repair target. A repeated
+    // command must not select it.
     let is_new = |member: &Member| {
         member.part == Part::Filling
             && view.live.speaks(member.node, view.now)
@@ -149,7 +159,7 @@ pub fn lose(
         [] | [_] => return Ok(None),
         _ => return Err(Irreparable::Several),
     };
-    // Also where it lacks needles, or is being completed: after a merge one of them nearly always is.
+    // This includes a replica that is incomplete or being repaired, as one almost always is after a merge.
     if report(node).is_some_and(|report| !report.is_unfit()) {
         return Err(Irreparable::Needed);
     }

@@ -1,4 +1,5 @@
-//! What the leader should do next, and what it may lease: functions of the state and of what heartbeats say.
+//! Planning: pure functions of the replicated state and the heartbeat reports that decide the leader's next
+//! actions and the volumes to lease.
 
 mod adopt;
 mod compare;
@@ -45,23 +46,23 @@ use crate::limits::{
 use crate::live::{Live, LiveNode, VolumeReport};
 use crate::state::{State, Volume};
 
-/// The classes that writers need at any time.
+/// The size classes that must always have a writable volume.
 pub const SIZES: [SizeClass; 2] = [SizeClass::Small, SizeClass::Large];
 
-/// The numbers that plans go by. [`Policy::default`] takes them from the limits.
+/// Planning parameters. [`Policy::default`] takes them from the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// Volumes of one class that a server should have ready.
+    /// Target number of ready volumes per size class on each server.
     pub active_per_class: usize,
-    /// … and the most, with those that nobody can write to.
+    /// Maximum active volumes per size class on each server, including unwritable ones.
     pub active_per_class_max: usize,
-    /// Bytes of a full volume.
+    /// Maximum size of a volume.
     pub volume_bytes_max: u64,
-    /// Above this share a volume gets a successor, in percent.
+    /// Fill level, in percent, above which a volume gets a successor.
     pub grow_percent: u64,
-    /// Above this share a volume is full, in percent.
+    /// Fill level, in percent, above which a volume is full.
     pub full_percent: u64,
-    /// Free bytes above its own reserve below which a server gets no further volume.
+    /// Free space above its reserve that a server needs to get a new volume.
     pub free_bytes_min: u64,
 }
 
@@ -78,20 +79,19 @@ impl Default for Policy {
     }
 }
 
-/// State, reports and time: all that a plan looks at.
+/// All inputs to a plan.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    /// What the masters agree on.
+    /// The replicated state.
     pub state: &'a State,
-    /// What heartbeats say.
+    /// The soft state from heartbeats.
     pub live: &'a Live,
     /// The leader's monotonic time.
     pub now: Duration,
-    /// The numbers.
     pub policy: &'a Policy,
 }
 
-/// How far a volume is from its end.
+/// How full a volume is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fill {
     Roomy,
@@ -104,7 +104,7 @@ fn is_share(bytes: u64, of: u64, percent: u64) -> bool {
 }
 
 impl View<'_> {
-    /// Whether all members report the volume writable in the map's epoch.
+    /// Whether all members report the volume as writable in the map's epoch.
     fn writable(&self, id: VolumeId, volume: &Volume) -> bool {
         volume.state == VolumeState::Writable
             && self.state.sealing(id).is_none()
@@ -118,33 +118,35 @@ impl View<'_> {
             })
     }
 
-    /// Whether all members have a volume, and say that nothing was ever stored there. None may have said otherwise before: the map would forget the
-    /// volume, and what it held be lost for good though the right directory was put back.
+    /// Whether all members report the volume as empty and none was rolled back. Dropping a rolled-back volume
+    /// would lose its data permanently, even if the right directory were restored later.
     fn is_blank(&self, id: VolumeId, volume: &Volume) -> bool {
         let mut reports = volume.members.iter().map(|member| self.live.report(member.node, id, self.now));
         reports.all(|report| report.is_some_and(VolumeReport::is_blank))
             && !volume.members.iter().any(|member| self.is_set_back(member.node, id))
     }
 
-    /// Whether a server has less of a volume than it once said. It does not know, and calls its copy whole.
+    /// Whether a replica was rolled back: it is shorter than previously reported. The server is unaware of
+    /// this and reports it as complete.
     pub(crate) fn is_set_back(&self, node: NodeId, id: VolumeId) -> bool {
         let is_there = self.live.report(node, id, self.now).is_some();
         is_there && self.live.node(node).is_some_and(|known| known.volumes.is_set_back(id))
     }
 
-    /// Whether a server has room above its reserve; one that only just has none refuses by itself.
+    /// Whether a server has enough free space above its reserve. A server that has only just run out rejects
+    /// appends itself.
     fn has_room(&self, node: NodeId) -> bool {
         self.live.node(node).is_some_and(|live| live.free_bytes >= self.policy.free_bytes_min)
     }
 
-    /// Bytes of the largest copy that is there.
+    /// Size of the largest reported replica.
     fn size(&self, id: VolumeId, volume: &Volume) -> u64 {
         let reports = volume.members.iter().filter_map(|member| self.live.report(member.node, id, self.now));
         reports.map(|report| report.size_bytes).max().unwrap_or(0)
     }
 
-    /// How large a volume should become, which is less than it may: one that stands where no other could be made goes on to the end, for writers have
-    /// nothing else there.
+    /// A volume's target size, which can be below the maximum. If a member has no space for a successor, the
+    /// target is the maximum, because writers have no alternative there.
     fn bytes_wanted(&self, volume: &Volume) -> u64 {
         let most = self.policy.volume_bytes_max;
         if !volume.members.iter().all(|member| self.has_room(member.node)) {
@@ -154,12 +156,16 @@ impl View<'_> {
         disks.map(|live| self.bytes_wanted_on(live)).min().map_or(most, |bytes| bytes.min(most))
     }
 
-    /// On a disk that is full a compaction has half of the reserve for what is left of a volume: only then does the room of deleted files come
-    /// back there, however they are spread. Where there are very many volumes further ones are larger all the same, and more of each has to be
-    /// deleted for that: a little may be left of every one for ever, and in the end the server could open no more files.
+    /// The target volume size on one server. On a full disk, compaction has half of the reserve for a
+    /// volume's live data. Volumes must be small enough for that, so that space can be reclaimed however the
+    /// deletes are spread.
+    ///
+    /// With very many volumes the target grows anyway, and more of each must be deleted before it can be
+    /// compacted. Every volume may keep a little live data forever, and the server would otherwise run out of
+    /// file descriptors.
     fn bytes_wanted_on(&self, live: &LiveNode) -> u64 {
         if live.total_bytes == 0 {
-            // Some servers don't tell.
+            // Some servers do not report their disk size.
             return self.policy.volume_bytes_max;
         }
         let left = live.reserve_bytes / 2;
@@ -169,13 +175,13 @@ impl View<'_> {
         bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.policy.free_bytes_min)
     }
 
-    /// Whether a volume has so many percent of what it should become at the most.
+    /// Whether a volume has reached `percent` of its target size.
     fn has_share(&self, id: VolumeId, volume: &Volume, percent: u64) -> bool {
         is_share(self.size(id, volume), self.bytes_wanted(volume), percent)
     }
 
-    /// One that is larger than it should become takes more until others can take its place, and is full only at the very end: it is
-    /// [sealed](garbage) when writers have others.
+    /// A volume's fill level. It is full only near the maximum size. Above its target size it keeps accepting
+    /// appends, and is [sealed](garbage) once writers have other volumes.
     fn fill(&self, id: VolumeId, volume: &Volume) -> Fill {
         if is_share(self.size(id, volume), self.policy.volume_bytes_max, self.policy.full_percent) {
             Fill::Full

@@ -1,4 +1,4 @@
-//! On which servers a new volume goes.
+//! Chooses the servers for a new volume.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,19 @@ use super::View;
 use super::growth::Census;
 use crate::state::{Node, Places};
 
-/// Whether a server shares its zone, and its rack, with one of `others`. A rack's name means one within a zone.
+/// Whether a server shares its zone, and whether it shares its rack, with any of `others`. Rack names are
+/// scoped to a zone.
 pub(super) fn shares<'a>(info: &Node, others: impl Iterator<Item = &'a Node> + Clone) -> (bool, bool) {
     let same_zone = |other: &&Node| other.zone == info.zone;
     (others.clone().any(|o| same_zone(&o)), others.clone().any(|o| same_zone(&o) && o.rack == info.rack))
 }
 
-/// Where some servers stand.
+/// The zones and racks that these servers occupy.
 pub(super) fn places(view: &View<'_>, servers: &[NodeId]) -> Places {
     Places::of(servers.iter().filter_map(|node| view.state.nodes.get(node)))
 }
 
-/// Where those of each tier's servers stand that are there.
+/// The zones and racks that each tier's responsive servers occupy.
 pub(super) fn places_by_tier<'a>(view: &View<'a>) -> BTreeMap<&'a str, Places> {
     let mut tiers: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
     for (_, info) in view.state.nodes.iter().filter(|(node, _)| view.live.stands(**node, view.now)) {
@@ -30,14 +31,20 @@ pub(super) fn places_by_tier<'a>(view: &View<'a>) -> BTreeMap<&'a str, Places> {
     tiers.into_iter().map(|(tier, infos)| (tier, Places::of(infos.into_iter()))).collect()
 }
 
-/// Whether these servers stand closer together than they need to among servers of such places.
+/// Whether `nodes` share zones or racks more than necessary, given the available ones in `there`.
 pub(super) fn are_crowded(view: &View<'_>, nodes: &[NodeId], there: Places) -> bool {
     !there.are_one() && there.crowd(places(view, nodes), nodes.len())
 }
 
-/// The primary and the other replicas: of the same tier; that did not fail each other; the least suspicious; in zones, then in racks of their own where
-/// that is possible; with other partners than the primary's other volumes have; where there is least; where there is room.
-/// `None` where there are too few servers.
+/// Chooses the servers for a volume, starting with `primary`. Returns `None` if there are too few. All are in
+/// the same tier, and candidates are ranked by these criteria, in order:
+///
+/// - Fewest chosen servers that it must not be paired with.
+/// - Least suspected.
+/// - A separate zone, then a separate rack.
+/// - Fewest volumes shared with this primary.
+/// - Fewest ready volumes.
+/// - Most free space.
 pub(super) fn placement(
     view: &View<'_>,
     census: &Census,
@@ -65,7 +72,8 @@ pub(super) fn placement(
     Some(placed)
 }
 
-/// How little a server is to be counted on. What is said of one that is well nevertheless is not believed.
+/// A server's suspicion score; lower is better. Reports against a server that still counts as healthy are
+/// ignored.
 fn doubt(view: &View<'_>, node: NodeId) -> usize {
     if view.live.is_well(node, view.now) { 0 } else { 1 + view.live.suspicion(node, view.now) }
 }

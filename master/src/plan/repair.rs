@@ -1,12 +1,15 @@
-//! How a sealed volume comes back to its number of copies.
+//! Plans repairs, which restore a sealed volume's replica count. A *fill* is the job in which one target
+//! server copies the needles that it is missing.
 //!
-//! No copy is dropped that may be the only one of a needle: a member gives way only to a copy that is whole, and as long as
-//! every copy that is there may lack needles, copies are added and completed and none is replaced.
+//! A replica that may hold the last copy of a needle is never dropped. A member is replaced only by a
+//! complete replica. While every available replica may be incomplete, replicas are added or repaired in
+//! place, but none is replaced.
 //!
-//! Of a mixed volume all copies may lack needles, whatever they say; and what one of them holds may be nowhere else, though it is away or has lost
-//! its file.
+//! In a mixed volume, every replica may be incomplete regardless of its report. Each may also hold needles
+//! that no other has, even if its server is absent or has lost the file.
 //!
-//! A copy is made only where its server has room for all of it above its reserve. That server has the last word.
+//! A new replica is planned only on a server with space for all of it above the reserve. The server makes the
+//! final check.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
@@ -20,99 +23,100 @@ use super::mixed::{is_quiet, least};
 use crate::live::VolumeReport;
 use crate::state::{Job, Volume};
 
-/// One server to be filled.
+/// One fill in a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairStep {
-    /// Who.
+    /// The server that copies the needles.
     pub target: NodeId,
-    /// The member whose place it takes.
+    /// The member that it replaces.
     pub replaces: Option<NodeId>,
-    /// It has a copy, or should have: that is completed, or written anew.
+    /// Whether the target is already a member, whose replica catches up or is rebuilt.
     pub in_place: bool,
-    /// Whether it is under way already.
+    /// Whether the fill is already in progress.
     pub running: bool,
-    /// What has kept it from its end so far.
+    /// What has prevented it from finishing so far.
     pub problem: Option<String>,
 }
 
-/// A fill that is given up.
+/// A fill that is cancelled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cancelled {
-    /// Whose.
+    /// The fill's target.
     pub target: NodeId,
-    /// Why, for people.
+    /// Human-readable reason.
     pub reason: String,
-    /// Its copy stays one of the volume's: it was one before.
+    /// Whether the target remains a member, because it was one before the fill.
     pub stays: bool,
 }
 
-/// What a repair does.
+/// A repair plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Repair {
-    /// Fills that are given up first.
+    /// Fills to cancel first.
     pub cancel: Vec<Cancelled>,
-    /// Who is filled.
+    /// Fills to start or continue.
     pub steps: Vec<RepairStep>,
-    /// Whole copies now.
+    /// Current number of complete replicas.
     pub whole: usize,
-    /// How many there should be.
+    /// Target number of replicas.
     pub wanted: usize,
-    /// Whether all copies that are there may lack needles.
+    /// Whether every available replica may be missing needles.
     pub unsure: bool,
 }
 
-/// Why a volume can't be repaired now.
+/// Why a volume cannot be repaired now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Irreparable {
     /// There is no such volume.
     #[error("there is no such volume")]
     Unknown,
-    /// It is not there everywhere yet.
+    /// Some members have not created it yet.
     #[error("the volume is still being made; nothing was written to it")]
     NotOpened,
-    /// It takes appends, or is about to be sealed.
+    /// It is still writable, or its seal is incomplete.
     #[error(
         "the volume is not sealed; it is sealed by itself when one of its servers fails, or one of its copies may lack needles"
     )]
     NotSealed,
-    /// Nobody that holds it is there.
+    /// No replica is available to copy from.
     #[error("no server that holds the volume is there: bring one back first")]
     NoSource,
-    /// Nobody could take it.
+    /// No server can take a new replica.
     #[error("no volume server has room for another copy of the volume above its free-space reserve")]
     NoTarget,
-    /// Those that could take it have something else under its number.
+    /// The servers that could take a replica hold other data under the same id.
     #[error(
         "the volume servers that have room for another copy keep other files under this number, which may be another volume: make both one first (`hay cluster adopt-volumes --merge`)"
     )]
     LeftOver,
-    /// A server that is said to be lost is there.
+    /// The server declared lost is reporting a usable replica.
     #[error(
         "that volume server answers, and its copy can be read: the others get from it what they lack, and it need not be given up"
     )]
     Needed,
-    /// Nobody is called so.
+    /// No server has this id or address.
     #[error(
         "no volume server has the id or the address that is said to be lost, or not any more: see `hay cluster status`"
     )]
     NoServer,
-    /// A server that has a part of the volume may be there.
+    /// A member may be alive but has not sent a full report yet.
     #[error("one of its volume servers has not said yet what it has: ask again in ten seconds")]
     Unheard,
-    /// More than one server is called so.
+    /// Several members have this address.
     #[error(
         "several volume servers of the volume have that address: name the lost one by its id, see `hay volume show`"
     )]
     Several,
 }
 
-/// What would bring a volume back to its number of copies.
+/// Plans the steps that restore a volume's replica count.
 ///
 /// # Errors
 /// See [`Irreparable`].
 pub fn repair(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
     let mut planner = Planner::new(view, id)?;
-    // Its copy may be whole, or about to be where it is filled: whoever is filled is a member. Taken for lost it would give way to another.
+    // Wait for every live member, including fill targets. Its replica may be complete or nearly so, and would
+    // be replaced if it were treated as lost.
     if planner.volume.members.iter().any(|member| is_quiet(view, member.node)) {
         return Err(Irreparable::Unheard);
     }
@@ -132,7 +136,7 @@ pub fn repair(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
     Err(if is_left_over { Irreparable::LeftOver } else { Irreparable::NoTarget })
 }
 
-/// What would end the repair that is under way, as an operator wishes.
+/// Plans the cancellation of a running repair at an operator's request.
 ///
 /// # Errors
 /// See [`Irreparable`].
@@ -142,8 +146,8 @@ pub fn give_up(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
     Ok(planner.plan)
 }
 
-/// What has copies complete each other that hold different needles, and does nothing else. A server is given one volume at a time,
-/// and only where it has room.
+/// Plans only catch-up repairs between replicas that hold different needles. A server gets one fill at a
+/// time, and only if it has enough free space.
 ///
 /// # Errors
 /// See [`Irreparable`].
@@ -184,7 +188,8 @@ impl<'a> Planner<'a> {
         Ok(Self { view, id, volume, copies, is_mixed, plan })
     }
 
-    /// Whether all that was acknowledged can be read: from any sound copy, or of a mixed volume from all of them together.
+    /// Whether every acknowledged needle is readable: from any one sound replica, or for a mixed volume from
+    /// all replicas together.
     fn is_sound(&self) -> bool {
         match self.is_mixed {
             true => self.copies.iter().all(Copy::is_sound),
@@ -192,8 +197,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A member's own copy stays what it was. What another server has got already may be nowhere else, unless a sound copy has
-    /// it all.
+    /// Cancels the running fills. An existing member keeps its replica. A new target may already hold the
+    /// last copy of a needle, so its fill is cancelled only if a sound replica exists.
     fn give_up(&mut self) {
         for (target, replaces) in self.view.state.fills(self.id) {
             let stays = self.copies.iter().any(|copy| copy.node == target);
@@ -213,9 +218,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// What is under way goes on, unless there is nobody left to copy from, or it gets nowhere and another server can take
-    /// over, or a member has no room to be completed. What a target holds already is given up only where a sound copy has it
-    /// all.
+    /// Continues the running fills. A fill is cancelled if it has no source left, if it is stuck and another
+    /// server can take over, or if an existing member lacks the space to finish. A target's partial copy is
+    /// abandoned only if a sound replica exists.
     fn go_on(&mut self) {
         for (target, replaces) in self.view.state.fills(self.id).collect::<Vec<_>>() {
             let report = self.view.live.report(target, self.id, self.view.now);
@@ -235,7 +240,8 @@ impl<'a> Planner<'a> {
                 continue;
             }
             if self.is_mixed && own.is_some_and(|own| !own.is_there()) {
-                // Nobody takes its place. While it was waited for, no further copy would be made, and the others not complete each other.
+                // A member of a mixed volume is never replaced. Waiting for this fill would block new
+                // replicas and catch-up among the others.
                 let reason = match is_away {
                     true => "its server does not answer",
                     false => "its server has lost what it had of the volume",
@@ -261,12 +267,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Copies that lack needles get them where they are. Where none is sound they complete each other one at a time: who is
-    /// being completed is nobody's source. The one that holds least first, so that it is the other's turn when all of that has
-    /// been copied. None can tell what all have lost.
+    /// Repairs incomplete replicas in place. If no replica is sound, they are repaired one at a time, because
+    /// a target cannot be a source. The smallest goes first, so that once it has caught up the other becomes
+    /// the smallest. No replica can detect needles that all have lost.
     ///
-    /// Those of a mixed volume have their turns in `even_out`, after the damaged ones: whoever copies from such a one may lack needles again and
-    /// again, and would keep it from ever being written anew.
+    /// Mixed volumes are handled in `even_out`, after damaged replicas are rebuilt. A replica that copies
+    /// from a damaged one can end up incomplete repeatedly, which would block the rebuild forever.
     fn complete(&mut self) {
         if self.is_mixed {
             return;
@@ -283,30 +289,31 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Further copies, in the places of those that are lost; and where no other server can take one, written anew at a server
-    /// that is there and has none that is of use. Of a mixed volume those that can only be written anew are so in the end, however many others
-    /// there are.
+    /// Adds replicas to replace lost or unusable ones. If no other server can take one, it is rebuilt on its
+    /// own server, provided that the server is reporting. In a mixed volume, damaged replicas are always
+    /// rebuilt eventually, however many others exist.
     fn add(&mut self) {
         let mut replaceable: Vec<Copy> = self.idle().filter(|copy| !copy.counts()).collect();
         replaceable.sort_by_key(Copy::must_be_rebuilt);
         let may_replace = !self.plan.unsure;
         for copy in replaceable {
             let enough = self.missing() == 0;
-            // As it is it would never hold what the others do, and the volume stay mixed.
+            // A damaged replica of a mixed volume must be rebuilt anyway. Otherwise it would never match the
+            // others, and the volume would stay mixed.
             if enough && !(self.is_mixed && copy.unfit) {
                 continue;
             }
-            // The last one is copied from, and stays.
+            // The last replica is the source, so it is not replaced.
             let has_another = self.copies.iter().any(|other| other.node != copy.node);
             let replaces = (may_replace && has_another).then_some(copy.node);
             let target = if enough { None } else { self.target(replaces) };
             match target {
                 Some(target) => self.step(target, replaces, false),
                 None if copy.must_be_rebuilt()
-                    // A new file in the place of one that is lost would pass for it.
+                    // A new file would be mistaken for the lost one.
                     && !(self.is_mixed && copy.worth == Worth::Gone)
                     && self.room(copy.node, 0).is_some()
-                    // Its sources, and it may be one of them, must not be taken away from others.
+                    // Do not take a source away from other fills; this replica may be one.
                     && (self.is_sound() || self.plan.steps.is_empty()) =>
                 {
                     self.step(copy.node, None, true);
@@ -320,8 +327,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Copies that lack nothing that they know of, and hold different needles all the same, complete each other one at a time: in
-    /// the end each has what any has.
+    /// Plans one catch-up step for replicas that report no loss but hold different needles. Repeated steps
+    /// give every replica the union of all needles.
     fn even_out(&mut self) {
         let least = || match self.is_mixed {
             true => least(self.view, self.id, self.volume),
@@ -339,7 +346,7 @@ impl<'a> Planner<'a> {
         self.plan.steps.push(RepairStep { target, replaces, in_place, running: false, problem: None });
     }
 
-    /// Copies that no step is about, and that were not given up just now for want of a source.
+    /// The replicas that no planned step or cancellation involves.
     fn idle(&self) -> impl Iterator<Item = Copy> {
         let steps = &self.plan.steps;
         let is_busy =
@@ -348,45 +355,47 @@ impl<'a> Planner<'a> {
         self.copies.iter().copied().filter(move |copy| !is_busy(copy.node) && !cancelled(copy.node))
     }
 
-    /// Whether another copy can be copied from.
+    /// Whether another replica can serve as a source.
     fn has_another(&self, node: NodeId) -> bool {
         self.copies
             .iter()
             .any(|copy| copy.node != node && copy.is_there() && !is_completing(self.volume, copy.node))
     }
 
-    /// Copies that nobody has yet, and that no step will bring.
+    /// Number of replicas that will still be missing after the planned steps.
     fn missing(&self) -> usize {
         let steps = &self.plan.steps;
         let leaves = |copy: &Copy| steps.iter().any(|step| step.replaces == Some(copy.node));
         let stay = self.copies.iter().filter(|copy| copy.counts() && !leaves(copy));
         let counts = |node: NodeId| self.copies.iter().any(|copy| copy.node == node && copy.counts());
-        // Of a mixed volume a new copy may have to stay though its server is away: another is made beside it.
+        // In a mixed volume, a fill may have to stay although its target is absent. Do not count it, so that
+        // another replica is added.
         let is_away = |node: NodeId| self.is_mixed && !self.view.live.speaks(node, self.view.now);
         let coming = steps.iter().filter(|step| !(step.running && is_away(step.target)));
         let coming = coming.filter(|step| !step.in_place || !counts(step.target));
         self.plan.wanted.saturating_sub(stay.count() + coming.count())
     }
 
-    /// What a server has left above its reserve, beside what it must leave to writers, when it holds all of the volume, of which
-    /// `held` bytes are there. `None`: it has no room for it.
+    /// The free space that a server would have left after storing the whole volume, of which it already has
+    /// `held` bytes. Excludes the reserve and the headroom for writers. `None` if the volume does not fit.
     fn room(&self, node: NodeId, held: u64) -> Option<u64> {
         let lacking = self.view.size(self.id, self.volume).saturating_sub(held);
         let wanted = self.view.policy.free_bytes_min.saturating_add(lacking);
         self.view.live.node(node)?.free_bytes.checked_sub(wanted)
     }
 
-    /// Whether a server that has a copy is filling nothing, and could take what that lacks.
+    /// Whether a member has no running fill and has space for the data that it is missing.
     fn has_time_and_room(&self, node: NodeId) -> bool {
         let is_its_own = |job: &Job| matches!(job, Job::Fill { target, .. } if *target == node);
         let report = self.view.live.report(node, self.id, self.view.now);
-        // Of a mixed volume nobody knows how much of another copy it has already: two that are equally large may share nothing.
+        // In a mixed volume the overlap between replicas is unknown. Two of equal size may share nothing.
         let held = |report: &VolumeReport| if self.is_mixed { 0 } else { report.size_bytes };
         !self.view.state.jobs.values().any(is_its_own)
             && report.is_some_and(|report| self.room(node, held(report)).is_some())
     }
 
-    /// Whether a server that is being filled does not get on, and lacks room. What it had written anew it has given up by then.
+    /// Whether a fill's target is making no progress and is short of space. A failed rebuild has already
+    /// deleted its partial file.
     fn is_stuck_for_room(&self, target: NodeId) -> bool {
         let report = self.view.live.report(target, self.id, self.view.now);
         let grows = report.filter(|report| !report.is_unfit());
@@ -394,8 +403,9 @@ impl<'a> Planner<'a> {
             && self.room(target, grows.map_or(0, |report| report.size_bytes)).is_none()
     }
 
-    /// Whether a server that is no member holds what may be another volume of this number. Filled it would be one of both, and nobody would
-    /// know that the others lack half of it. What a member holds, too, is a copy that was left behind.
+    /// Whether a non-member holds what may be a different volume with the same id. A fill would silently
+    /// merge the two on that server, and the other replicas would be incomplete without being marked. A
+    /// replica that matches a member's is merely stale, and does not count.
     fn has_something_else(&self, node: NodeId) -> bool {
         let is_member = self.volume.members.iter().any(|member| member.node == node);
         let report = |node: NodeId| self.view.live.report(node, self.id, self.view.now);
@@ -408,7 +418,8 @@ impl<'a> Planner<'a> {
             && !held(node).is_some_and(is_known)
     }
 
-    /// A server that has no part of the volume, away from those that have.
+    /// Chooses a non-member for a new replica, preferring a different zone and rack from the remaining
+    /// members.
     fn target(&self, replaces: Option<NodeId>) -> Option<NodeId> {
         let Self { view, volume, plan, .. } = self;
         let new = plan.steps.iter().filter(|step| !step.in_place && !step.running).count();
@@ -432,7 +443,8 @@ impl<'a> Planner<'a> {
         ranked.min().map(|(_, _, node)| node)
     }
 
-    /// Bytes that fills of other volumes will still bring to a server: its disk does not show them yet.
+    /// Bytes that fills of other volumes will still write to a server, which its free space does not reflect
+    /// yet.
     fn coming(&self, node: NodeId) -> u64 {
         let others = self.view.state.jobs.values().filter_map(|job| match job {
             Job::Fill { volume, target, .. } if *target == node && *volume != self.id => Some(*volume),

@@ -1,5 +1,5 @@
-//! What an operator should look at, of all volumes. There may be a million of them, so those that lack copies are kept by
-//! name, and only those are looked at again that something was heard of.
+//! Tracks the volumes that need an operator's attention. There may be a million volumes, so the
+//! under-replicated set is maintained incrementally, and only volumes with changes are rechecked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,22 +14,22 @@ use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
 use crate::state::{Part, Spread, Volume};
 
-/// Volumes that are not as they should be.
+/// Summary of the volumes that need attention.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// Sealed ones with fewer good copies than they should have.
+    /// Number of under-replicated sealed volumes.
     pub lacking: usize,
-    /// The first of them.
+    /// Their ids, up to `STATUS_VOLUMES_MAX`.
     pub lacking_first: Vec<VolumeId>,
-    /// Those whose copies stand closer together than they need to, as far as the servers go that are there.
+    /// Number of volumes whose replicas share zones or racks unnecessarily, given the available servers.
     pub crowded: usize,
-    /// Sealed ones whose copies hold different needles though they should have completed each other.
+    /// Number of sealed volumes whose replicas still differ after catch-up repairs should have run.
     pub differing: usize,
-    /// The first of them.
+    /// Their ids, up to `STATUS_VOLUMES_MAX`.
     pub differing_first: Vec<VolumeId>,
 }
 
-/// How all volumes are.
+/// Summarizes the health of all volumes.
 pub fn survey(view: &View<'_>, lacking: &Lacking) -> Survey {
     let places = places_by_tier(view);
     let crowd = |spread: &Spread| {
@@ -45,28 +45,29 @@ pub fn survey(view: &View<'_>, lacking: &Lacking) -> Survey {
     }
 }
 
-/// Sealed volumes with fewer good copies than they should have.
+/// Incrementally maintained sets of the under-replicated and divergent sealed volumes.
 #[derive(Debug, Default)]
 pub struct Lacking {
     volumes: BTreeSet<VolumeId>,
-    /// Those whose copies hold different needles, be it for a moment.
+    /// Volumes whose replicas currently differ, however briefly.
     uneven: BTreeSet<VolumeId>,
-    /// The map's version of the last change that was looked at, …
+    /// The map version of the last change examined.
     version: u64,
-    /// … how many volumes had gone from it, …
+    /// The map's count of removed volumes at the last scan.
     removed: usize,
-    /// … and how its servers stood.
+    /// Each server's status at the last scan.
     standings: BTreeMap<NodeId, Standing>,
-    /// Servers that came, went or began anew, each with the last of its volumes that was looked at since.
+    /// Servers that connected, died or reconnected, each with a cursor to the last of its volumes rechecked
+    /// since.
     turned: BTreeMap<NodeId, VolumeId>,
 }
 
-/// What a server's silence about a volume means.
+/// A server's reporting status, which determines what a missing volume report means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
-    /// It has said all that it has, in this session.
+    /// It has sent a full report in this session.
     Speaks(u64),
-    /// It lives and has not said all yet: it is given the benefit of the doubt.
+    /// It is alive but has not finished its full report. Its replicas are assumed healthy.
     Quiet,
     Dead,
 }
@@ -82,14 +83,14 @@ impl Standing {
 }
 
 impl Lacking {
-    /// Looks at volumes that changed in the map since the last time, at those of which servers have reported `news`, and at those of each
-    /// server that came, went or began anew. Beside the news these are at most `at_once`: the others are looked at the next time, so that
-    /// nobody has to wait for a million. Gives how many they were.
+    /// Rechecks the volumes in `news`, those changed in the map since the last call, and those on servers
+    /// whose status changed. Apart from `news`, it checks at most `at_once` and leaves the rest for later
+    /// calls, so that a large map does not block other work. Returns the number checked.
     pub fn look(&mut self, view: &View<'_>, news: BTreeSet<VolumeId>, at_once: usize) -> usize {
         let (mut due, before) = (news, self.version);
         for node in view.state.nodes.keys() {
             let now = Standing::of(view, *node);
-            // At first all volumes are new in the map.
+            // On the first call, all volumes count as changed anyway.
             if self.standings.insert(*node, now) != Some(now) && before > 0 {
                 self.turned.insert(*node, VolumeId(0));
             }
@@ -113,9 +114,9 @@ impl Lacking {
         });
         let has_changed = self.version != before;
         let removed = view.state.removed();
-        // One that was adopted makes up for one that has gone.
+        // An adoption can cancel out a removal in the count, so also check after any change.
         if removed != self.removed || has_changed {
-            // What has gone changes no more.
+            // Removed volumes do not appear among the changes, so drop them here.
             self.removed = removed;
             self.volumes.retain(|id| view.state.volumes.contains_key(id));
             self.uneven.retain(|id| view.state.volumes.contains_key(id));
@@ -133,24 +134,25 @@ impl Lacking {
         due.len()
     }
 
-    /// Whether nothing is left to be looked at.
+    /// Whether no volumes remain to be rechecked.
     pub fn is_through(&self, view: &View<'_>) -> bool {
         self.turned.is_empty() && self.version == view.state.version
     }
 
-    /// Those whose copies are to complete each other.
+    /// The volumes that are due for a catch-up repair.
     pub fn uneven(&self, view: &View<'_>) -> Vec<VolumeId> {
         let is_due =
             |id: &VolumeId| view.state.volumes.get(id).is_some_and(|v| !uneven(view, *id, v).is_empty());
         self.uneven.iter().copied().filter(is_due).collect()
     }
 
-    /// Those whose copies have held different needles for so long that people should know.
+    /// The volumes whose replicas have differed for long enough to warn operators.
     fn differing(&self, view: &View<'_>) -> impl Iterator<Item = VolumeId> {
         self.uneven.iter().copied().filter(|id| differs(view, *id))
     }
 
-    /// The first of those with ids above this one for which a repair would do something: they lack copies, or their copies differ or are mixed.
+    /// Up to `count_max` volumes with ids above `after` that a repair would change: under-replicated,
+    /// divergent or mixed ones.
     pub fn repairable(&self, view: &View<'_>, after: VolumeId, count_max: usize) -> Vec<VolumeId> {
         let later = (Bound::Excluded(after), Bound::Unbounded);
         let differing = self.uneven.range(later).copied().filter(|id| differs(view, *id));
@@ -178,7 +180,7 @@ fn lacks_copies(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         Standing::Dead => false,
     };
     let good = volume.members.iter().filter(|member| member.part == Part::Replica && is_good(member.node));
-    // What one member of a mixed volume holds no other need have.
+    // Every member of a mixed volume is needed, because each may hold needles that no other has.
     let wanted = match view.state.mixed.contains(&id) {
         true => volume.members.len().max(volume.class.replicas.into()),
         false => volume.class.replicas.into(),

@@ -1,4 +1,5 @@
-//! What masters do that know less than the volume servers: they are new and the old ones are lost, or they were behind those that are.
+//! State changes for masters whose map is behind the volume servers. Either they replace lost masters, or
+//! they lagged behind masters that are now lost.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use hay_common::model::{SizeClass, VolumeState};
 use super::{Class, Job, Member, Outcome, Part, Refusal, State, Volume};
 use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER, VOLUMES_MAX};
 
-/// Beyond every epoch that lost masters may have given a volume after the one that is known.
+/// An epoch above any that lost masters may have assigned after `epoch`.
 fn beyond(epoch: Epoch) -> Epoch {
     Epoch(epoch.0.saturating_add(VOLUME_EPOCHS_PASSED_OVER))
 }
@@ -23,7 +24,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Masters before these may have given these ids. The ranges stay in order, and those that meet are one.
+    /// Records a range of ids that earlier masters may have assigned. Keeps the ranges sorted, and merges
+    /// those that touch.
     pub(super) fn others_gave(&mut self, first: VolumeId, last: VolumeId) {
         let mut ranges = std::mem::take(&mut self.passed_over);
         ranges.push((first, last));
@@ -36,10 +38,10 @@ impl State {
         }
     }
 
-    /// The ids that these masters gave themselves and whose volumes have gone from the map.
+    /// The ids that these masters assigned themselves and whose volumes have left the map.
     fn own_gone(&self) -> Vec<VolumeId> {
         let (mut gone, mut next) = (Vec::new(), 1);
-        // Between the ranges: one of them may be very long.
+        // Iterate over the gaps between the ranges, because a range can be very long.
         let end = (VolumeId(self.last_volume.saturating_add(1)), VolumeId(u32::MAX));
         for (first, last) in self.passed_over.iter().chain([&end]) {
             gone.extend((next..first.0).map(VolumeId).filter(|id| !self.volumes.contains_key(id)));
@@ -48,8 +50,9 @@ impl State {
         gone
     }
 
-    /// A server that has sealed a volume takes no append, and each append needs all: so one is enough to enter it as sealed. Where none
-    /// has, appends may be under way by leases of before, and it is fenced as any other.
+    /// Adds a reported volume to the map. If any server has sealed it, it is entered as sealed, because an
+    /// append needs every replica. Otherwise writers may still hold old leases, so it is fenced by an
+    /// ordinary seal.
     pub(super) fn adopt(
         &mut self,
         id: VolumeId,
@@ -74,7 +77,7 @@ impl State {
         if self.volumes.contains_key(&id) {
             return self.add_copies(id, (epoch, is_sealed), &nodes);
         }
-        // Another volume would get its id.
+        // The id could still be assigned to another volume.
         if id.0 == 0 || id.0 > self.last_volume {
             return Err(Refusal::Passed);
         }
@@ -93,7 +96,8 @@ impl State {
         self.index.enter(id, &volume, &self.nodes);
         self.volumes.insert(id, volume);
         self.dropped.remove(&id);
-        // Also where these masters gave the id once themselves: copies that come later belong to this volume.
+        // Record the id even if these masters once assigned it themselves, so that replicas reported later
+        // join this volume.
         self.others_gave(id, id);
         if !is_sealed {
             self.begin(Job::Seal { volume: id, epoch: beyond(epoch) });
@@ -101,8 +105,9 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Servers that came later than others of the same volume, or took the places of its members without these masters. Where those are the
-    /// only ones that have it they say that it is sealed, too: its members can't be asked any more.
+    /// Adds members that reported after the volume was adopted, or that replaced its members without these
+    /// masters' knowledge. If they are the only holders left, their report also seals the volume, because its
+    /// members can no longer be asked.
     fn add_copies(
         &mut self,
         id: VolumeId,
@@ -132,17 +137,18 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Servers that hold something else under the number of a sealed volume become members: what is read is looked for on each, and as copies that
-    /// differ they complete each other.
+    /// Adds servers that hold other data under a sealed volume's id as members. Readers then try every
+    /// member, and the differing replicas copy from each other.
     pub(super) fn merge(&mut self, id: VolumeId, epoch: Epoch, nodes: &[NodeId]) -> Result<Outcome, Refusal> {
         if !nodes.iter().all(|node| self.nodes.contains_key(node)) {
             return Err(Refusal::UnknownNode);
         }
-        // It was empty, and has gone since: then what is held under its number is entered as any other volume.
+        // The volume may have been dropped as empty since planning. The replicas are then adopted like any
+        // other volume.
         if self.volumes.get(&id).is_none_or(|volume| volume.state != VolumeState::Sealed) {
             return Err(Refusal::Passed);
         }
-        // That others have given the id shows by what is held under it.
+        // The data under this id shows that other masters assigned it too.
         let before = self.passed_over.clone();
         self.others_gave(id, id);
         let done = self.add_copies(id, (epoch, true), nodes);
@@ -152,12 +158,15 @@ impl State {
         done
     }
 
-    /// All that these masters know of volumes may have changed without them, but for what has gone: that was sealed and empty.
+    /// Applies forced recovery. Any volume in the map may have changed without these masters' knowledge.
+    /// Dropped volumes stay dropped, because they were sealed and empty.
     ///
-    /// - One that is being made may have been opened, written to, and moved to other servers. Its number may even be another volume's, where
-    ///   these had not agreed on it. So it leaves the map, and who has it says what it is. Made now, it would be a second one.
-    /// - Whoever was being filled may be whole, and the only one that is left. As a member it is asked.
-    /// - One that took appends is sealed: the others may have done so long ago, and changed its members since.
+    /// - A volume being created may have been opened, written to and moved. Its id may even belong to another
+    ///   volume, if the creation was never committed. It is removed from the map and can be adopted from its
+    ///   holders. Creating it now would produce a duplicate.
+    /// - A repair target may be complete, and the only replica left, so it becomes an ordinary member.
+    /// - A writable volume is sealed, because the lost masters may already have sealed it and changed its
+    ///   members.
     pub(super) fn go_on(&mut self) -> Result<Outcome, Refusal> {
         let gone = self.own_gone();
         self.dropped.extend(gone);

@@ -1,4 +1,4 @@
-//! How commands change the state.
+//! Applies commands to the state.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,8 @@ impl State {
         if known.is_none() && self.nodes.len() >= NODES_MAX {
             return Err(Refusal::Limit);
         }
-        // Whoever watches the map must hear of each volume of a server that has moved; another rack is no news to them.
+        // Map watchers need an update for every volume of a server whose address changed, but not for a new
+        // rack.
         let has_moved = known.is_some_and(|known| known.address != info.address);
         let held: Vec<VolumeId> = self.held(node).collect();
         for id in &held {
@@ -87,7 +88,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Only one that has no part of any volume. One that comes back is registered anew.
+    /// Removes a server that is a member of no volume. If it returns, it is registered again.
     fn forget(&mut self, node: NodeId) -> Result<Outcome, Refusal> {
         if self.held(node).next().is_some() {
             return Err(Refusal::InUse);
@@ -95,7 +96,7 @@ impl State {
         self.nodes.remove(&node).map(|_| Outcome::Done).ok_or(Refusal::UnknownNode)
     }
 
-    /// All or none.
+    /// Creates all of the volumes or none.
     fn create(&mut self, volumes: Vec<NewVolume>) -> Result<Outcome, Refusal> {
         if self.volumes.len() + volumes.len() > VOLUMES_MAX {
             return Err(Refusal::Limit);
@@ -158,7 +159,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Members change only while a volume is sealed, and a copy is left to copy from, now or later.
+    /// Starts a fill. The volume must be sealed, and must keep a replica that can be a source now or later.
     fn fill(
         &mut self,
         id: VolumeId,
@@ -178,11 +179,12 @@ impl State {
         let is_member = |node: NodeId| volume.members.iter().any(|member| member.node == node);
         let is_source = |m: &Member| may_give(m.part) && m.node != target && Some(m.node) != replaces;
         if volume.members.iter().any(|m| m.part == Part::Completing && Some(m.node) == replaces) {
-            // Its own fill would go on without it.
+            // The member to replace is a fill target itself, and that fill would be orphaned.
             return Err(Refusal::Passed);
         }
         if replaces.is_some() && self.mixed.contains(&id) {
-            // However whole the target will be, nobody knows whether it has what that one holds.
+            // In a mixed volume, even a complete target may be missing needles that the replaced member
+            // holds.
             return Err(Refusal::Passed);
         }
         if replaces.is_some_and(|node| node == target || !is_member(node))
@@ -213,7 +215,8 @@ impl State {
         found.ok_or(Refusal::Passed)
     }
 
-    /// Who is replaced leaves only when the target is whole: until then it may be the only one that has some needle.
+    /// Finishes a fill. The replaced member leaves only if the target is complete, because it may otherwise
+    /// hold the last copy of a needle.
     fn filled(
         &mut self,
         id: VolumeId,
@@ -271,12 +274,14 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Its id is never given again: whoever has made it already is told to delete it.
+    /// Drops a volume that was never opened. Its id is not reused, and servers that already created it are
+    /// told to delete it.
     fn abandon(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Refusal> {
         self.remove(id, epoch, VolumeState::Creating)
     }
 
-    /// A volume in which nothing was acknowledged, and nothing ever will be: never opened, or sealed and empty.
+    /// Drops a volume that has no acknowledged data and never will: it was never opened, or it is sealed and
+    /// empty.
     fn remove(&mut self, id: VolumeId, epoch: Epoch, state: VolumeState) -> Result<Outcome, Refusal> {
         let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
         if volume.state != state || volume.epoch != epoch || self.jobs_of(id).next().is_some() {
@@ -296,7 +301,7 @@ impl State {
         }
     }
 
-    /// Changes a volume; whoever watches the map hears of it.
+    /// Modifies a volume and raises the map version, so that watchers see the change.
     pub(super) fn change(&mut self, id: VolumeId, change: impl FnOnce(&mut Volume)) {
         if let Some(volume) = self.volumes.get_mut(&id) {
             self.index.leave(id, volume, &self.nodes);

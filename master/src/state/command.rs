@@ -1,8 +1,8 @@
-//! What changes the state, as it stands in the log: a format byte, then postcard.
+//! The commands that change the state, and their log encoding: a format byte, then postcard.
 //!
-//! The byte is not the program's but the command's: a kind that is added takes the next format, and the others keep theirs. So masters
-//! of two versions understand each other as long as nobody asks for anything new, and one that does not know a command asks for the
-//! newer program instead of taking its log for damaged.
+//! The format byte belongs to the command, not to the release. A new kind of command gets the next format,
+//! and existing kinds keep theirs. Masters of different releases therefore interoperate until a new command
+//! is used. A master that meets an unknown format asks for an upgrade instead of reporting a corrupt log.
 
 use bytes::Bytes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
@@ -12,243 +12,233 @@ use serde::{Deserialize, Serialize};
 
 use super::{Class, Configuration, Node};
 
-/// The format of the first commands, and of outcomes, which never leave their process.
+/// The format of the original commands, and of outcomes, which never leave the process.
 const FIRST: u8 = 1;
 /// The newest format.
 pub(crate) const FORMAT: u8 = 4;
 
-/// A volume that shall be.
+/// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewVolume {
-    /// What it is for.
     pub class: Class,
-    /// Who shall hold it, the primary first.
+    /// Its members, primary first.
     pub nodes: Vec<NodeId>,
 }
 
-/// A change. Whoever proposes one decided on a state that may be older: each checks again as it applies. New kinds go to the end,
-/// and are written in the next format.
+/// A change to the state. The proposer may have seen an older state, so each command rechecks its
+/// preconditions when applied. Add new variants at the end, with the next format number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Sets what operators may set.
+    /// Sets the cluster configuration.
     Configure(Configuration),
-    /// Enters a volume server, or what is new of it.
+    /// Registers a volume server or updates its details.
     Register {
-        /// Which server.
         node: NodeId,
-        /// What it says of itself.
+        /// Its address, location and tier.
         info: Node,
     },
-    /// Gives ids to new volumes.
+    /// Assigns ids to new volumes and adds them to the map.
     Create(Vec<NewVolume>),
-    /// All members have created the volume: it takes appends.
+    /// Makes a volume writable once all members have created it.
     Opened {
-        /// Which volume.
         volume: VolumeId,
-        /// The epoch that they have.
+        /// The epoch that the members reported.
         epoch: Epoch,
     },
-    /// Begins to fence a volume.
+    /// Starts sealing a volume, which fences its writers.
     Seal {
-        /// Which volume.
         volume: VolumeId,
-        /// The epoch to be fenced; another one means that it was done already.
+        /// The expected current epoch. A mismatch means that the seal already happened.
         epoch: Epoch,
-        /// The least epoch that fences it: above every one that a member has reported.
+        /// The highest epoch that a member has reported. The fencing epoch is this or `epoch + 1`, whichever
+        /// is higher.
         fence: Epoch,
     },
-    /// A member has durably taken the fencing epoch, and all others have too or are gone.
+    /// Completes a seal. One member has persisted the fencing epoch, and the others have too or are
+    /// unavailable.
     Sealed {
-        /// Which volume.
         volume: VolumeId,
-        /// The epoch that fences it.
+        /// The fencing epoch.
         epoch: Epoch,
     },
-    /// Begins to fill a further server of a sealed volume. The volume's epoch grows, so that what reports of it come from
-    /// before are told apart. No plan says so any more, see [`Command::Fill`] and [`Command::Complete`]: a target that is a
-    /// member already ceases to be a replica, and it is refused where the only copy is being completed.
+    /// Starts a fill of a sealed volume. Raises the epoch, so that earlier reports can be recognised.
+    ///
+    /// The planner now uses [`Command::Fill`] and [`Command::Complete`] instead. With this command, a target
+    /// that is already a member stops being a replica. It is also refused while the only replica is being
+    /// repaired in place.
     Repair {
-        /// Which volume.
         volume: VolumeId,
-        /// Its epoch; another one means that its members have changed since this was planned.
+        /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
-        /// Who is filled.
+        /// The server that copies the volume.
         target: NodeId,
-        /// Whose place it takes once it is filled.
+        /// The member that the target replaces once it is complete.
         replaces: Option<NodeId>,
     },
-    /// The target holds what its sources hold, on disk, and one of them knew of every needle.
+    /// Finishes a complete fill: the target has durably stored its sources' needles, and one source knew
+    /// every needle.
     Filled {
-        /// Which volume.
         volume: VolumeId,
-        /// The epoch that the target has reported.
+        /// The epoch that the target reported.
         epoch: Epoch,
-        /// Who was filled.
+        /// The fill's target.
         target: NodeId,
     },
-    /// Gives a fill up. Its target is no member any more, unless it was one before and was being completed: that is a
-    /// replica again, with what it holds.
+    /// Cancels a fill. A new target leaves the volume. A member that was being repaired in place becomes an
+    /// ordinary replica again and keeps its data.
     CancelFill {
-        /// Which volume.
         volume: VolumeId,
-        /// Who was to be filled.
+        /// The fill's target.
         target: NodeId,
     },
-    /// Begins to complete a member of a sealed volume where it is, or to write it anew there. It stays one that is read from.
-    /// The epoch grows as by [`Command::Repair`].
+    /// Starts an in-place repair, in which a member of a sealed volume catches up or is rebuilt. The member
+    /// keeps serving reads. Raises the epoch, as [`Command::Repair`] does.
     Complete {
-        /// Which volume.
         volume: VolumeId,
-        /// Its epoch; another one means that its members have changed since this was planned.
+        /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
-        /// Which member.
+        /// The member to repair.
         target: NodeId,
     },
-    /// The target holds what its sources could give, and may lack needles all the same. It is a replica; whose place it was to
-    /// take stays a member, for it may have them.
+    /// Finishes a fill whose target may still be missing needles. The target becomes a replica. The member
+    /// that it was to replace stays, because it may hold those needles.
     FilledInPart {
-        /// Which volume.
         volume: VolumeId,
-        /// The epoch that the target has reported.
+        /// The epoch that the target reported.
         epoch: Epoch,
-        /// Who was filled.
+        /// The fill's target.
         target: NodeId,
     },
-    /// Gives up a volume that was never opened. Nothing was ever written to it: no writer knew of it.
+    /// Drops a volume that was never opened. No writer knew of it, so it holds no data.
     Abandon {
-        /// Which volume.
         volume: VolumeId,
-        /// Its epoch.
         epoch: Epoch,
     },
-    /// Takes a sealed volume out of the map that all its members hold, and that is empty on each of them: nothing was
-    /// acknowledged in it, and its fence keeps anything from being.
+    /// Drops a sealed volume that every member reports as empty. It has no acknowledged data, and the seal
+    /// prevents any.
     Remove {
-        /// Which volume.
         volume: VolumeId,
-        /// Its epoch; another one means that something was begun with it.
+        /// The expected epoch. A mismatch means that a repair or another change has started.
         epoch: Epoch,
     },
-    /// Begins to fill a further server, as [`Command::Repair`] did. The only copy may still be being completed itself: the
-    /// fill begins when that has ended.
+    /// Starts a fill of a new replica. Unlike [`Command::Repair`], it is accepted while the only replica is
+    /// being repaired in place; the fill then starts when that repair ends.
     Fill {
-        /// Which volume.
         volume: VolumeId,
-        /// Its epoch; another one means that its members have changed since this was planned.
+        /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
-        /// Who is filled.
+        /// The server that copies the volume.
         target: NodeId,
-        /// Whose place it takes once it is filled.
+        /// The member that the target replaces once it is complete.
         replaces: Option<NodeId>,
     },
-    /// Takes a volume server out of the registry.
+    /// Removes a volume server from the registry.
     Forget {
-        /// Which server.
         node: NodeId,
     },
-    /// Gives none of the ids up to this one any more, nor some beyond: a server has a volume that these masters never made.
+    /// Skips all volume ids up to `upto`, plus a margin, because a server holds a volume that these masters
+    /// never created.
     PassOver {
-        /// The highest that was reported.
+        /// The highest reported id.
         upto: VolumeId,
     },
-    /// Enters a volume that servers have and that is not in the map; or adds copies to one that was entered so.
+    /// Adds a volume that servers hold to the map, or adds replicas to a volume that was adopted earlier.
     Adopt {
-        /// Which volume.
         volume: VolumeId,
-        /// Which contents it takes.
+        /// The size class of its contents.
         size: SizeClass,
-        /// How many copies there should be.
+        /// Target number of replicas.
         replicas: u8,
-        /// The highest epoch that was reported.
+        /// The highest reported epoch.
         epoch: Epoch,
-        /// Whether a server has durably sealed it. Otherwise that is done first.
+        /// Whether a server has durably sealed it. If not, a seal is started.
         is_sealed: bool,
-        /// Who has it.
+        /// The servers that hold it.
         nodes: Vec<NodeId>,
     },
-    /// What these masters know may be older than what others knew, who are lost for good: volumes may have been made, sealed and repaired
-    /// since. Ids and epochs go on beyond anything that those may have given.
+    /// Forced recovery after quorum loss. The lost masters may have created, sealed and repaired volumes
+    /// since this state, so ids and epochs skip past any that they may have assigned.
     GoOn,
-    /// Has servers be members of a sealed volume that hold something under its number and are none. No plan says so any more, see
-    /// [`Command::Mix`]: nothing keeps a repair from dropping one of them before the others have what it holds.
+    /// Adds servers that hold data under a sealed volume's id as members.
+    ///
+    /// The planner now uses [`Command::Mix`] instead. After this command, a repair could drop one of the new
+    /// members before the others had copied its needles.
     Merge {
-        /// Which volume.
         volume: VolumeId,
-        /// The highest epoch that they reported.
+        /// The highest epoch that the servers reported.
         epoch: Epoch,
-        /// Who.
+        /// The servers to add.
         nodes: Vec<NodeId>,
     },
-    /// Enters a volume as [`Command::Adopt`] does, or adds members to a sealed one, where what they hold under its number may be another
-    /// volume, which masters before these had made. In the end all of them hold both; until then it is in [`crate::state::State::mixed`].
+    /// Like [`Command::Adopt`], adds a volume or adds members to a sealed one, but for replicas that may
+    /// belong to different volumes with the same id. The volume stays in [`crate::state::State::mixed`] until
+    /// every member holds the needles of all.
     Mix {
-        /// Which volume.
         volume: VolumeId,
-        /// Which contents it takes.
+        /// The size class of its contents.
         size: SizeClass,
-        /// How many copies there should be, where it is not in the map yet.
+        /// Target number of replicas. Used only if the volume is not in the map yet.
         replicas: u8,
-        /// The highest epoch that was reported.
+        /// The highest reported epoch.
         epoch: Epoch,
-        /// Whether a server has durably sealed it. Otherwise that is done first.
+        /// Whether a server has durably sealed it. If not, a seal is started.
         is_sealed: bool,
-        /// Who has it.
+        /// The servers that hold it.
         nodes: Vec<NodeId>,
     },
-    /// All members of these volumes hold the same, in these epochs: they are mixed no more.
+    /// Clears the mixed mark of these volumes, whose members all hold the same needles in the given epochs.
     Alike(Vec<(VolumeId, Epoch)>),
-    /// Takes a member from a mixed volume though it may hold what no other has: an operator says that it is lost for good.
+    /// Removes a member that an operator has declared permanently lost from a mixed volume, although it may
+    /// hold needles that no other has.
     Lose {
-        /// Which volume.
         volume: VolumeId,
-        /// Its epoch; another one means that its members have changed since this was planned.
+        /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
-        /// Who is lost.
+        /// The lost member.
         node: NodeId,
     },
 }
 
-/// Why a command changed nothing.
+/// Why a command was rejected. A rejected command changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// There is no such volume.
     #[error("no such volume")]
     UnknownVolume,
-    /// There is no such node.
+    /// The volume server is not registered.
     #[error("no such volume server")]
     UnknownNode,
-    /// It has been done, or the volume has gone on to another epoch or state.
+    /// The command is stale: it was already applied, or the volume's epoch or state has changed.
     #[error("the volume has gone on to another epoch or state")]
     Passed,
-    /// A limit is reached.
+    /// The command would exceed a limit.
     #[error("a limit of the cluster is reached")]
     Limit,
-    /// A value that can't be.
+    /// An argument is invalid.
     #[error("a value that can't be")]
     Invalid,
-    /// The server has a part of a volume.
+    /// The server is still a member of a volume.
     #[error("the volume server still has volumes")]
     InUse,
 }
 
-/// What a command did.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// What it says.
+    /// The command was applied.
     Done,
-    /// These volumes are in the map now.
+    /// Volumes were created with these ids.
     Created(Vec<VolumeId>),
-    /// Nothing.
+    /// The command was rejected.
     Refused(Refusal),
 }
 
-/// Bytes of the log that are no command of a known format.
+/// Why a command or outcome could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Written by a later program.
+    /// A newer release wrote it.
     #[error("format {0} is newer than this program")]
     NewerVersion(u8),
-    /// Anything else.
+    /// The bytes are invalid.
     #[error("the bytes can't be read")]
     Malformed,
 }
@@ -269,7 +259,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 impl Command {
-    /// As it stands in the log.
+    /// Encodes the command for the log, in the format that introduced it.
     pub fn encode(&self) -> Result<Bytes, postcard::Error> {
         let format = match self {
             Self::PassOver { .. } | Self::Adopt { .. } | Self::GoOn => 2,
@@ -280,19 +270,19 @@ impl Command {
         encode(format, self)
     }
 
-    /// The command in a log entry.
+    /// Decodes a command from the log.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode(bytes)
     }
 }
 
 impl Outcome {
-    /// As it is answered.
+    /// Encodes the outcome as a state machine reply.
     pub fn encode(&self) -> Result<Bytes, postcard::Error> {
         encode(FIRST, self)
     }
 
-    /// The outcome in an answer.
+    /// Decodes a state machine reply.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode(bytes)
     }

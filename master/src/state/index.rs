@@ -1,4 +1,5 @@
-//! Orders over the map and the journal that are not stored: what is asked again and again costs no look at every volume.
+//! In-memory indexes over the volume map and the jobs, so that frequent queries do not scan every volume.
+//! They are not persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use hay_common::model::VolumeState;
 
 use super::{Job, Node, State, Volume};
 
-/// How many zones and racks some servers stand in. A rack's name means one within a zone.
+/// The numbers of distinct zones and racks among a set of servers. Rack names are scoped to a zone.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Places {
     zones: usize,
@@ -15,7 +16,7 @@ pub struct Places {
 }
 
 impl Places {
-    /// Those of some servers.
+    /// Counts the zones and racks of `servers`.
     pub fn of<'a>(servers: impl Iterator<Item = &'a Node>) -> Self {
         let (mut zones, mut racks) = (BTreeSet::new(), BTreeSet::new());
         for info in servers {
@@ -25,26 +26,26 @@ impl Places {
         Self { zones: zones.len(), racks: racks.len() }
     }
 
-    /// Whether `count` servers that stand in places of their `own` are closer together than they need to be among servers of
-    /// these.
+    /// Whether `count` servers that occupy `own` share zones or racks unnecessarily, given that `self` is
+    /// available.
     pub fn crowd(self, own: Self, count: usize) -> bool {
         own.zones < self.zones.min(count) || own.racks < self.racks.min(count)
     }
 
-    /// Whether there is only one, so that nothing is too close together.
+    /// Whether there is at most one zone and rack, so that no placement is better than another.
     pub fn are_one(self) -> bool {
         self.zones <= 1 && self.racks <= 1
     }
 }
 
-/// How the members of some volumes are spread.
+/// How a volume's members are distributed. Used as a key for counting volumes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spread {
-    /// The volumes' tier.
+    /// The volume's tier.
     pub tier: String,
-    /// How many members each of them has.
+    /// Number of members.
     pub servers: usize,
-    /// Where those stand.
+    /// The zones and racks that they occupy.
     pub places: Places,
 }
 
@@ -58,15 +59,15 @@ impl Spread {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Index {
-    /// Which volume each version changed.
+    /// Volumes by the map version of their last change.
     pub changes: BTreeMap<u64, VolumeId>,
-    /// Volumes that are not sealed. Plans look at no other, but for those that something was reported of.
+    /// Volumes that are not sealed. The planner scans only these, plus those with new reports.
     pub open: BTreeSet<VolumeId>,
-    /// The volumes of each server that has any.
+    /// The volumes of each server that is a member of any.
     pub held: BTreeMap<NodeId, BTreeSet<VolumeId>>,
-    /// How many volumes are spread alike.
+    /// Number of volumes with each distribution.
     pub spreads: BTreeMap<Spread, usize>,
-    /// The jobs of each volume, by their numbers.
+    /// Pairs of volume and job number.
     pub jobs: BTreeSet<(VolumeId, u64)>,
 }
 
@@ -78,7 +79,7 @@ impl Index {
         index
     }
 
-    /// A volume is in the map as it stands now.
+    /// Adds a volume's current state to the indexes.
     pub fn enter(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
         self.changes.insert(volume.changed, id);
         if volume.state != VolumeState::Sealed {
@@ -90,7 +91,7 @@ impl Index {
         *self.spreads.entry(Spread::of(volume, nodes)).or_default() += 1;
     }
 
-    /// It is so no more: it goes, or is about to change.
+    /// Removes a volume from the indexes, before it is changed or dropped.
     pub fn leave(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
         self.changes.remove(&volume.changed);
         self.open.remove(&id);
@@ -111,7 +112,7 @@ impl Index {
 }
 
 impl Job {
-    /// Which volume it is about.
+    /// The volume that the job affects.
     pub fn volume(&self) -> VolumeId {
         match self {
             Self::Seal { volume, .. } | Self::Fill { volume, .. } => *volume,

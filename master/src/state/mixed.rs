@@ -1,4 +1,5 @@
-//! Volumes of which each member may hold what no other has. See [`State::mixed`].
+//! State changes for mixed volumes, in which each member may hold needles that no other has. See
+//! [`State::mixed`].
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -15,7 +16,7 @@ impl State {
     ) -> Result<Outcome, Refusal> {
         let before = self.passed_over.clone();
         if self.volumes.contains_key(&id) {
-            // That others have given the id shows by what is held under it.
+            // The data under this id shows that other masters assigned it too.
             self.others_gave(id, id);
         }
         let done = self.adopt(id, class, reported, nodes);
@@ -26,7 +27,7 @@ impl State {
         done
     }
 
-    /// Those that have gone on to another epoch are compared again.
+    /// Clears the mixed marks. A volume whose epoch has changed is skipped and compared again later.
     pub(super) fn alike(&mut self, volumes: Vec<(VolumeId, Epoch)>) -> Result<Outcome, Refusal> {
         let is_so = |(id, epoch): &(VolumeId, Epoch)| {
             let volume = self.volumes.get(id).filter(|volume| volume.state == VolumeState::Sealed);
@@ -40,7 +41,7 @@ impl State {
         }
         for id in alike {
             self.mixed.remove(&id);
-            // Whoever follows the map hears that its members count again.
+            // Raise the version, so that map watchers see that its replicas count as complete again.
             self.change(id, |_| {});
         }
         Ok(Outcome::Done)

@@ -1,6 +1,8 @@
-//! What the masters agree on. Pure: no clock, no randomness, no I/O; the same commands give the same state.
+//! The masters' replicated state. It is deterministic: no clock, randomness or I/O, so the same commands give
+//! the same state.
 //!
-//! Sizes, heat and liveness are not here: they come from heartbeats and live in the leader's memory.
+//! Sizes, load and liveness are not stored here. They come from heartbeats and exist only in the leader's
+//! memory.
 
 mod adopt;
 mod apply;
@@ -23,109 +25,103 @@ pub use command::{Command, DecodeError, NewVolume, Outcome, Refusal};
 use index::Index;
 pub use index::{Places, Spread};
 
-/// What a volume is for.
+/// A volume's fixed attributes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Class {
-    /// Which contents it takes.
+    /// The size class of the contents that it stores.
     pub size: SizeClass,
-    /// How many servers hold it.
+    /// Target number of replicas.
     pub replicas: u8,
-    /// How fast its disks are. Stands here only, never in the volume itself.
+    /// The storage tier of its disks. Stored only in the map, never in the volume file.
     pub tier: String,
-    /// A set of volumes of its own; empty for the common one.
+    /// The collection (named set of volumes) that it belongs to. Empty for the default collection.
     pub collection: String,
 }
 
-/// What a member of a volume holds.
+/// A member's role in a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// All of it.
+    /// An ordinary replica.
     Replica,
-    /// It is being copied there: counts for neither reads nor redundancy.
+    /// A new repair target that is still copying. It serves no reads and does not count towards redundancy.
     Filling,
-    /// It was a replica, and lacks needles or can't be written to: it is completed, or written anew, where it is. It is still
-    /// read from, for it may hold what nobody else has; it is no source of others before that has ended.
+    /// An incomplete or unwritable replica that is catching up or being rebuilt in place. It still serves
+    /// reads, because it may hold the last copy of a needle. It is not a repair source until it has finished.
     Completing,
 }
 
 impl Part {
-    /// Whether what is there is read from.
+    /// Whether a member in this role serves reads.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Replica | Self::Completing)
     }
 }
 
-/// One server of a volume. The first is the primary.
+/// One member of a volume. The first member is the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Which server.
     pub node: NodeId,
-    /// What it holds.
     pub part: Part,
 }
 
-/// A server and where others reach it.
+/// A server's id and address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Which server.
     pub node: NodeId,
-    /// Where.
     pub address: String,
 }
 
-/// A volume as the map knows it.
+/// A volume's entry in the map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// What it is for.
     pub class: Class,
-    /// Whether it takes appends.
+    /// Whether it is being created, writable or sealed.
     pub state: VolumeState,
     /// The epoch that appends must carry.
     pub epoch: Epoch,
-    /// Who holds it. Changes only while it is sealed.
+    /// Its members. They change only while the volume is sealed.
     pub members: Vec<Member>,
-    /// The map's version when this last changed.
+    /// The map version of this entry's last change.
     pub changed: u64,
 }
 
-/// A volume server as the registry knows it.
+/// A volume server's entry in the registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Where others reach it.
+    /// The address at which other services reach it.
     pub address: String,
-    /// What it shares its fate with.
+    /// Its rack, a failure domain within the zone.
     pub rack: String,
-    /// The same, larger.
+    /// Its zone, the larger failure domain.
     pub zone: String,
-    /// How fast its disks are.
+    /// The storage tier of its disks.
     pub tier: String,
 }
 
-/// A step of maintenance that must be finished by whoever leads, whatever crashes in between.
+/// A maintenance job. Jobs are replicated, so that any later leader can finish them after a crash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Job {
-    /// Fence a volume: its survivors durably take the higher epoch, then the map says so.
+    /// Fences a volume. The surviving members persist the higher epoch, and then the map marks it as sealed.
     Seal {
-        /// Which volume.
         volume: VolumeId,
-        /// The epoch that fences it.
+        /// The fencing epoch.
         epoch: Epoch,
     },
-    /// Fill a server of a sealed volume from its replicas: a new one, or a member that is completed where it is.
+    /// Copies a sealed volume's needles from its replicas to a target, which is a new server or a member
+    /// being repaired in place.
     Fill {
-        /// Which volume.
         volume: VolumeId,
-        /// Who is filled.
+        /// The server that copies the needles.
         target: NodeId,
-        /// Who is no member any more once it is.
+        /// The member that is removed once the target is complete.
         replaces: Option<NodeId>,
     },
 }
 
-/// What operators may set.
+/// Cluster settings that operators can change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// Servers that hold a new volume.
+    /// Number of replicas for new volumes.
     pub replicas: u8,
 }
 
@@ -135,48 +131,50 @@ impl Default for Configuration {
     }
 }
 
-/// The masters' state.
+/// The masters' replicated state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// What operators may set.
     pub configuration: Configuration,
-    /// Grows with every change of a volume.
+    /// The map version. Increases with every change to a volume.
     pub version: u64,
-    /// The id given or left out last. No id is ever given twice.
+    /// The last volume id assigned or skipped. Ids are never reused.
     pub last_volume: u32,
     /// The volume map.
     pub volumes: BTreeMap<VolumeId, Volume>,
     /// The node registry.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// The journal of maintenance, by number.
+    /// Maintenance jobs in progress, by job number.
     pub jobs: BTreeMap<u64, Job>,
-    /// The number of the last job.
+    /// The last job number assigned.
     pub last_job: u64,
-    /// Ids that masters before these may have given, who are lost or knew more: the first and the last of each range, in order. That such
-    /// a volume is not in the map says nothing. This and what follows must stay the last, in this order: see [`crate::machine`].
+    /// Sorted, inclusive ranges of ids that earlier, lost masters may have assigned. A volume in these ranges
+    /// may exist even if it is not in the map.
+    ///
+    /// This and the following fields must stay last, in this order; see [`crate::machine`].
     pub passed_over: Vec<(VolumeId, VolumeId)>,
-    /// Of those the ones that were in the map and have gone from it.
+    /// Ids in `passed_over` whose volumes were in the map and have been dropped.
     pub dropped: BTreeSet<VolumeId>,
-    /// Volumes of which each member may hold what no other has: two volumes had one number, or nobody has compared yet what servers brought.
-    /// No member of theirs gives way to another copy before all hold the same (docs/design/replication.md).
+    /// Mixed volumes, in which each member may hold needles that no other has. Either two volumes had the
+    /// same id, or adopted replicas have not been compared yet. No member is replaced until all hold the same
+    /// needles (docs/design/replication.md).
     pub mixed: BTreeSet<VolumeId>,
-    /// Orders over the others.
+    /// Indexes derived from the other fields.
     #[serde(skip)]
     index: Index,
 }
 
 impl State {
-    /// Makes the orders that are not stored.
+    /// Rebuilds the indexes, which are not persisted.
     pub fn index(&mut self) {
         self.index = Index::of(self);
     }
 
-    /// Volumes that are being created or take appends.
+    /// Volumes that are being created or are writable.
     pub fn open_volumes(&self) -> impl Iterator<Item = (VolumeId, &Volume)> {
         self.index.open.iter().filter_map(|id| self.volumes.get(id).map(|volume| (*id, volume)))
     }
 
-    /// The volumes that changed after `version`, in the order of their last changes.
+    /// The volumes that changed after `version`, ordered by their last change.
     pub fn changed_after(&self, version: u64) -> impl Iterator<Item = (VolumeId, &Volume)> {
         let later = self.index.changes.range(version.saturating_add(1)..);
         later.filter_map(|(_, id)| self.volumes.get(id).map(|volume| (*id, volume)))
@@ -187,47 +185,49 @@ impl State {
         self.index.held.get(&node).into_iter().flatten().copied()
     }
 
-    /// Those of them with higher ids than this one, in their order.
+    /// The server's volumes with ids above `after`, in id order.
     pub fn held_after(&self, node: NodeId, after: VolumeId) -> impl Iterator<Item = VolumeId> {
         let later = (Bound::Excluded(after), Bound::Unbounded);
         self.index.held.get(&node).into_iter().flat_map(move |held| held.range(later)).copied()
     }
 
-    /// How many these are.
+    /// Number of volumes of which a server is a member.
     pub fn held_count(&self, node: NodeId) -> usize {
         self.index.held.get(&node).map_or(0, BTreeSet::len)
     }
 
-    /// How volumes are spread, and how many are spread so.
+    /// Each distribution of members over zones and racks, with the number of volumes that have it.
     pub fn spreads(&self) -> impl Iterator<Item = (&Spread, usize)> {
         self.index.spreads.iter().map(|(spread, count)| (spread, *count))
     }
 
-    /// Whether masters before these may have given an id.
+    /// Whether earlier masters may have assigned this id.
     pub fn is_passed_over(&self, id: VolumeId) -> bool {
         let later = self.passed_over.partition_point(|(first, _)| *first <= id);
         later.checked_sub(1).and_then(|at| self.passed_over.get(at)).is_some_and(|(_, last)| id <= *last)
     }
 
-    /// Whether a volume was dropped from the map: nothing is acknowledged in it. Of one that these masters never knew nobody can say so.
+    /// Whether a volume was dropped from the map, and so has no acknowledged data. False for volumes that
+    /// these masters never knew.
     pub fn is_gone(&self, id: VolumeId) -> bool {
         !self.volumes.contains_key(&id)
             && id.0 <= self.last_volume
             && (!self.is_passed_over(id) || self.dropped.contains(&id))
     }
 
-    /// How many ids there are without a volume. Changes whenever a volume goes, unless another has come.
+    /// Number of assigned or skipped ids without a volume. It changes whenever a volume is dropped, unless
+    /// another is adopted.
     pub fn removed(&self) -> usize {
         (self.last_volume as usize).saturating_sub(self.volumes.len())
     }
 
-    /// What is being done to a volume, by its number.
+    /// A volume's jobs, with their numbers.
     fn jobs_of(&self, volume: VolumeId) -> impl Iterator<Item = (u64, &Job)> {
         let own = self.index.jobs.range((volume, 0)..=(volume, u64::MAX));
         own.filter_map(|(_, number)| self.jobs.get(number).map(|job| (*number, job)))
     }
 
-    /// The epoch to which a volume is being sealed.
+    /// The fencing epoch, if the volume is being sealed.
     pub fn sealing(&self, volume: VolumeId) -> Option<Epoch> {
         self.jobs_of(volume).find_map(|(_, job)| match job {
             Job::Seal { epoch, .. } => Some(*epoch),
@@ -235,7 +235,7 @@ impl State {
         })
     }
 
-    /// The servers that are being filled with a volume, each with the one whose place it takes.
+    /// The targets of a volume's fills, each with the member that it replaces.
     pub fn fills(&self, volume: VolumeId) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
         self.jobs_of(volume).filter_map(|(_, job)| match job {
             Job::Fill { target, replaces, .. } => Some((*target, *replaces)),
@@ -243,19 +243,19 @@ impl State {
         })
     }
 
-    /// A server and where it is.
+    /// A server's id and address. The address is empty if the server is not registered.
     pub fn peer(&self, node: NodeId) -> Peer {
         let address = self.nodes.get(&node).map(|info| info.address.clone()).unwrap_or_default();
         Peer { node, address }
     }
 
-    /// The replicas of a volume, the primary first; those that are being completed last.
+    /// A volume's readable replicas, primary first. Those being repaired in place come last.
     pub fn peers(&self, volume: &Volume) -> Vec<Peer> {
         let of = |part| volume.members.iter().filter(move |member| member.part == part);
         of(Part::Replica).chain(of(Part::Completing)).map(|member| self.peer(member.node)).collect()
     }
 
-    /// The addresses of a volume's replicas, in the same order.
+    /// The addresses of a volume's replicas, in the order of `peers`.
     pub fn addresses(&self, volume: &Volume) -> Vec<String> {
         let is_known = |peer: &Peer| self.nodes.contains_key(&peer.node);
         self.peers(volume).into_iter().filter(is_known).map(|peer| peer.address).collect()

@@ -124,7 +124,7 @@ proptest! {
                 prop_assert!(may_leave || old.is_none_or(|old| old.members.iter().all(stays)), "{:?}", volume);
             }
             prop_assert!(one.mixed.iter().all(|id| one.volumes.contains_key(id)));
-            // The orders are what they would be if they were made anew.
+            // The incrementally maintained indexes match a full rebuild.
             let mut indexed = one.clone();
             indexed.index();
             prop_assert_eq!(&indexed, &one);
@@ -181,7 +181,7 @@ fn golden_bytes_of_commands() {
     assert_eq!(fill.encode().unwrap().as_ref(), expected);
     let forget = Command::Forget { node: target };
     assert_eq!(forget.encode().unwrap().as_ref(), [&[1, 14, 16][..], &[9; 16]].concat());
-    // What masters of before don't know has the next format.
+    // Commands that older masters do not know have a later format.
     let over = Command::PassOver { upto: VolumeId(7) };
     assert_eq!(over.encode().unwrap().as_ref(), [2, 15, 7]);
     let adopt = Command::Adopt {
@@ -216,7 +216,7 @@ fn golden_bytes_of_commands() {
     assert_eq!(Command::decode(&[1, 4, 7, 0xac, 2, 2, 0]), Err(DecodeError::Malformed));
 }
 
-/// A state with a volume of each kind.
+/// A state with one writable volume, one being sealed and one being created.
 fn populated() -> State {
     let mut state = State::default();
     for n in 1..4 {
@@ -258,7 +258,7 @@ fn a_server_that_moves_is_news_of_its_volumes() {
     assert_eq!(state.version, before, "another rack is no news for readers");
 }
 
-/// What a machine says of a command or a snapshot that it can't take.
+/// The error message for a rejected command or snapshot.
 fn refusal<T>(taken: Result<T, StateError>) -> String {
     taken.err().map(|error| error.to_string()).unwrap_or_default()
 }
@@ -290,7 +290,7 @@ fn a_snapshot_of_a_newer_master_is_not_taken_for_damage() {
     assert!(said.contains("use the newer program"), "{said}");
 }
 
-/// As its first bytes say, masters of before can read what has nothing that is new to them.
+/// Older masters can read any snapshot that uses no newer feature, because its header shows the older format.
 #[test]
 fn a_snapshot_has_a_newer_format_only_where_there_is_something_that_needs_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -327,7 +327,7 @@ fn masters_that_were_left_behind_go_on_beyond_all_that_others_may_have_given() {
     assert_eq!(state.sealing(VolumeId(2)), Some(Epoch(2 + VOLUME_EPOCHS_PASSED_OVER)));
     let next = VolumeId(3 + VOLUME_IDS_PASSED_OVER + 1);
     assert_eq!(state.apply(Command::Create(vec![new_volume(&[1])])), Outcome::Created(vec![next]));
-    // Nobody may take what lost masters have made for something that is gone.
+    // Volumes that the lost masters may have created must not count as dropped.
     assert!(!state.is_gone(VolumeId(4)) && !state.is_gone(VolumeId(next.0 - 1)));
     state.apply(Command::Abandon { volume: next, epoch: Epoch(1) });
     assert!(state.is_gone(next));
@@ -344,14 +344,14 @@ fn who_was_being_filled_when_masters_were_lost_may_be_the_only_one_that_is_whole
     assert_eq!(state.apply(Command::GoOn), Outcome::Done);
     let volume = &state.volumes[&VolumeId(2)];
     assert_eq!(state.peers(volume).len(), 3, "each may be read from: {volume:?}");
-    // The one that took appends is sealed, and nothing is filled any more.
+    // The writable volume is being sealed, and no fills remain.
     assert!(
         state.jobs.values().all(|job| matches!(job, Job::Seal { volume: VolumeId(1), .. })),
         "{:?}",
         state.jobs
     );
     assert!(state.is_gone(VolumeId(3)), "what had gone before is gone");
-    // Cut off and done again.
+    // Repeat the recovery, as after an interruption.
     assert_eq!(state.apply(Command::GoOn), Outcome::Done);
     assert!(state.is_gone(VolumeId(3)));
     assert_eq!(state.passed_over, [(VolumeId(1), VolumeId(state.last_volume))]);

@@ -1,4 +1,4 @@
-//! New masters, and a volume server that has volumes of those before them.
+//! Tests of new masters with a volume server that holds volumes from earlier masters.
 
 use super::*;
 use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER};

@@ -1,10 +1,10 @@
-//! Masters that know less than the volume servers.
+//! Tests of masters whose map is missing volumes that servers hold.
 
 use super::*;
 use crate::limits::VOLUME_IDS_PASSED_OVER;
 use crate::state::{Class, NewVolume, Refusal};
 
-/// A copy that holds something, of a volume of which these masters know nothing.
+/// A non-empty replica of a volume that is unknown to these masters.
 pub(super) fn copy(id: u32, epoch: u64, state: VolumeState) -> VolumeReport {
     VolumeReport { state, needles: 4, ..fresh(VolumeId(id), Epoch(epoch), SizeClass::Small) }
 }
@@ -13,7 +13,7 @@ pub(super) fn having(copies: impl IntoIterator<Item = VolumeReport>) -> BTreeMap
     copies.into_iter().map(|copy| (copy.id, copy)).collect()
 }
 
-/// New masters; each server has these volumes already.
+/// New masters with an empty map, and servers that already hold the given volumes.
 pub(super) fn bereft(replicas: u8, servers: Vec<Vec<VolumeReport>>) -> World {
     let mut world = World::new(0, replicas);
     world.is_written = false;
@@ -51,7 +51,8 @@ fn an_id_that_a_server_has_is_never_given() {
     assert_eq!(unknown(&world.view()), [VolumeId(1), VolumeId(9)]);
     assert_eq!(strays(&world.view()), [], "they are nothing that repairs have left");
     assert_eq!(world.servers[&0].volumes[&VolumeId(9)], copy(9, 2, SEALED), "nothing is done to them");
-    // What is empty there may be another server's that is not here.
+    // An empty replica of a skipped id is not reported as dropped, because an absent server may hold data for
+    // it.
     let told = confirm(&world.view(), id(3), [VolumeId(5)]);
     assert!(!told[0].gone);
 }
@@ -64,7 +65,7 @@ fn what_servers_have_is_entered_with_those_who_have_seen_the_last_epoch() {
         vec![
             vec![copy(1, 1, WRITABLE), copy(2, 6, SEALED), copy(3, 2, SEALED), blank(4)],
             vec![copy(1, 1, WRITABLE), copy(2, 6, SEALED), copy(3, 1, WRITABLE), blank(4)],
-            // What a repair has replaced.
+            // A stale replica that a repair has replaced.
             vec![copy(2, 4, SEALED), blank(3)],
         ],
     );
@@ -84,7 +85,7 @@ fn what_servers_have_is_entered_with_those_who_have_seen_the_last_epoch() {
     assert_eq!(adopt(&mut world), []);
 }
 
-/// A copy too many harms nobody, one too few may be the last.
+/// An extra replica is harmless, but an omitted one may hold the last copy of a needle.
 #[test]
 fn no_copy_is_left_out_that_may_be_the_only_one_of_a_needle() {
     let unsure = |id, epoch| VolumeReport { incomplete: true, ..copy(id, epoch, SEALED) };
@@ -120,7 +121,7 @@ fn a_server_that_comes_later_brings_its_copies_back() {
     assert_eq!(adopt(&mut world), [], "there are enough");
 }
 
-/// A server without volumes came first, so the masters gave ids that others had.
+/// An empty server reports first, so the masters assign ids that other servers already use.
 #[test]
 fn an_id_that_was_given_twice_is_left_to_those_who_hold_something() {
     let mut world = World::new(1, 1);
@@ -131,7 +132,7 @@ fn an_id_that_was_given_twice_is_left_to_those_who_hold_something() {
     assert!(!world.state.volumes.contains_key(&VolumeId(3)));
     assert!(!world.servers[&0].volumes.contains_key(&VolumeId(3)), "it was empty there");
     assert_eq!(unknown(&world.view()), [VolumeId(3), VolumeId(500)]);
-    // As it reports once more.
+    // The server reports the volume again.
     let told = confirm(&world.view(), id(1), [VolumeId(3)]);
     assert!(told[0].gone, "these masters have dropped theirs");
     let now = world.now;
@@ -142,7 +143,7 @@ fn an_id_that_was_given_twice_is_left_to_those_who_hold_something() {
     assert!(!world.live.was_told(id(1), VolumeId(3), u64::MAX));
 }
 
-/// As before, and no server has a higher id, by which that would show.
+/// As above, but no server has a higher id that would reveal the collision.
 #[test]
 fn ids_given_twice_show_by_what_is_held_under_them() {
     let mut world = World::new(2, 2);
@@ -152,7 +153,7 @@ fn ids_given_twice_show_by_what_is_held_under_them() {
     world.settle();
     assert_eq!(unknown(&world.view()), [VolumeId(3)]);
     assert_eq!(adopt(&mut world), [VolumeId(3)]);
-    // It is the volume of those who come later, too.
+    // Servers that report the same volume later are added too.
     world.connect(3, having([copy(3, 1, WRITABLE)]));
     assert_eq!(adopt(&mut world), [VolumeId(3)]);
     assert_eq!(members(&world, 3).len(), 2);
@@ -205,7 +206,8 @@ fn masters_without_volumes_let_servers_finish_before_they_make_any() {
     assert!(!world.state.volumes.is_empty() && world.state.volumes.keys().all(|id| id.0 > 2));
 }
 
-/// Masters that know two volumes on servers 0 and 1, one of them sealed, and one that is being made on server 0; then the others are lost.
+/// A surviving master after forced recovery. Its map has two volumes on servers 0 and 1, one of them sealed,
+/// and a third that was being created on server 0.
 fn left_behind() -> World {
     let mut world = World::new(0, 2);
     for n in 0..3 {
@@ -233,7 +235,7 @@ fn left_behind() -> World {
     world
 }
 
-/// It may have been opened, filled and moved, or its number may be another volume's.
+/// The lost masters may have opened, filled and moved it, or its id may belong to another volume.
 #[test]
 fn what_was_being_made_is_never_made_by_who_was_left_behind() {
     let mut world = left_behind();
@@ -247,7 +249,7 @@ fn what_was_being_made_is_never_made_by_who_was_left_behind() {
     assert_eq!(members(&world, 3), [id(2)]);
 }
 
-/// Repairs have put the copies elsewhere, and those that the survivor knows are gone with their servers.
+/// Repairs by the lost masters moved the replicas, and the servers in the survivor's map are gone.
 #[test]
 fn copies_that_lost_masters_had_made_are_found_where_no_other_is_left() {
     let mut world = left_behind();
@@ -260,7 +262,8 @@ fn copies_that_lost_masters_had_made_are_found_where_no_other_is_left() {
         assert!(known.state == SEALED && known.epoch > Epoch(epoch), "{known:?}");
     }
     assert_eq!(adopt(&mut world), [], "once");
-    // Where one of the others is there with all of it, a repair makes what is missing.
+    // If a known member has a complete replica, nothing is adopted. A repair restores the replica count
+    // instead.
     let mut world = left_behind();
     world.connect(0, having([copy(1, 2, SEALED)]));
     world.connect(2, having([copy(1, 5, SEALED)]));

@@ -1,10 +1,10 @@
-//! Copies that are damaged, and copies that do not hold the same needles.
+//! Tests of corrupt replicas and of replicas that hold different needles.
 
 use super::*;
 use crate::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
 use crate::plan::{differing, even_out, repair};
 
-/// A sealed volume whose two copies hold the same, and the numbers of their servers.
+/// A sealed volume with two identical replicas, and the numbers of their servers.
 fn sealed(servers: u8) -> (World, VolumeId, u8, u8) {
     let mut world = World::new(servers, 2);
     let (volume, a, b) = world.seal_one();
@@ -12,7 +12,7 @@ fn sealed(servers: u8) -> (World, VolumeId, u8, u8) {
 }
 
 impl World {
-    /// One more volume is sealed, and both copies hold the same: which, and the numbers of its servers.
+    /// Seals one more volume with identical replicas. Returns its id and the numbers of its servers.
     fn seal_one(&mut self) -> (VolumeId, u8, u8) {
         let mut writable = self.state.volumes.iter().filter(|(_, v)| v.state == VolumeState::Writable);
         let (volume, members) = writable.next().map(|(id, volume)| (*id, volume.members.clone())).unwrap();
@@ -24,7 +24,7 @@ impl World {
         (volume, a, b)
     }
 
-    /// Those whose copies are to complete each other.
+    /// The volumes that are due for a catch-up repair.
     fn uneven(&mut self) -> Vec<VolumeId> {
         self.look();
         self.lacking.uneven(&self.view())
@@ -34,7 +34,7 @@ impl World {
         self.change(n, volume, |report| (report.needles, report.names) = (needles, Some(names)));
     }
 
-    /// Servers go on saying the same.
+    /// Advances the time. All servers repeat their reports.
     fn pass(&mut self, time: Duration) {
         self.now += time;
         self.servers.keys().copied().collect::<Vec<_>>().into_iter().for_each(|n| self.report(n));
@@ -52,7 +52,7 @@ fn a_delete_that_reaches_one_copy_later_is_no_difference() {
     world.holds(a, volume, 4, 78);
     assert!(world.differing(volume).is_empty());
     world.pass(COPIES_DIFFER_AFTER / 2);
-    // What was true of the other for long says nothing of what was deleted a moment ago.
+    // The other replica's digest is old, but this delete is recent, so they are not compared yet.
     assert!(world.differing(volume).is_empty() && world.survey().differing == 0);
     world.holds(b, volume, 4, 78);
     world.pass(COPIES_DIFFER_AFTER);
@@ -70,7 +70,7 @@ fn copies_that_stay_different_complete_each_other_and_are_named_where_that_does_
     assert_eq!(steps.len(), 1);
     assert_eq!((steps[0].target, steps[0].in_place, steps[0].replaces), (id(a), true, None));
     assert_eq!(repair(&world.view(), volume).unwrap().steps, steps, "the same for who asks");
-    // It was not done, or has not helped.
+    // The catch-up repair did not run or did not help.
     world.pass(COPIES_DIFFER_AFTER);
     assert_eq!(world.differing(volume), [id(a)]);
     let seen = world.survey();
@@ -84,10 +84,10 @@ fn copies_that_stay_different_complete_each_other_and_are_named_where_that_does_
     assert!(decide(&world.view()).down.iter().any(is_told), "though it calls itself whole");
     world.settle();
     assert_eq!(world.state.volumes[&volume].members.len(), 2);
-    // With its confirmation the other one takes the epoch of the repair.
+    // The other replica takes the repair's epoch from its confirmation.
     let epoch = world.state.volumes[&volume].epoch;
     world.change(b, volume, |report| report.epoch = epoch);
-    // The completed one had what the larger one had not.
+    // The repaired replica had a needle that the larger one was missing.
     world.holds(a, volume, 6, 79);
     world.pass(COPIES_DIFFER_AFTER);
     assert_eq!(repair(&world.view(), volume).unwrap().steps[0].target, id(b));
@@ -96,7 +96,8 @@ fn copies_that_stay_different_complete_each_other_and_are_named_where_that_does_
     assert!(repair(&world.view(), volume).unwrap().steps.is_empty());
 }
 
-/// A volume that took appends until an old copy of the first server's directory was put back, and the numbers of its servers.
+/// A volume that was writable until the first server's directory was rolled back, and the numbers of its
+/// servers.
 fn set_back(servers: u8) -> (World, VolumeId, u8, u8) {
     let mut world = World::new(servers, 2);
     let volume = world.leased(&[])[0];
@@ -124,7 +125,7 @@ fn a_copy_that_was_set_back_is_completed_at_once() {
     assert_eq!(even_out(&world.view(), volume).unwrap().steps, plan.steps, "nobody has to ask for it");
     world.carry_out(volume, plan);
     world.settle();
-    // With its confirmation the other one takes the epoch of the repair.
+    // The other replica takes the repair's epoch from its confirmation.
     let epoch = world.state.volumes[&volume].epoch;
     world.change(b, volume, |report| report.epoch = epoch);
     assert_eq!((world.uneven(), world.survey().lacking), (vec![], 0));
@@ -212,7 +213,7 @@ fn a_damaged_copy_is_left_to_its_server_until_somebody_asks_for_more() {
         assert!(!world.step(), "its server sees to it");
         let steps = repair(&world.view(), volume).unwrap().steps;
         assert_eq!(steps.len(), 1);
-        // Where another server has room it takes its place, else it is written anew where it is.
+        // It is replaced if another server has space, and otherwise rebuilt in place.
         let replaced = (servers == 3).then_some(id(a));
         assert_eq!((steps[0].in_place, steps[0].replaces), (servers == 2, replaced));
         world.change(a, volume, |report| report.damaged = 0);

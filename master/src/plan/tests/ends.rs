@@ -1,4 +1,4 @@
-//! Volumes that nobody needs any more, and what it costs to know of the others.
+//! Tests of volume removal, and of the cost of tracking many volumes.
 
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::limits::VOLUME_CREATE_PATIENCE;
 use crate::state::NewVolume;
 
-/// How many volumes there are on all servers.
+/// Total number of replicas on all servers.
 fn held(world: &World) -> usize {
     world.servers.values().map(|server| server.volumes.len()).sum()
 }
@@ -16,7 +16,7 @@ fn held(world: &World) -> usize {
 fn a_volume_that_was_given_up_is_deleted_where_it_was_made() {
     let mut world = unlabelled(3, 2);
     let before = held(&world);
-    // One of three can't make volumes; the others have made theirs.
+    // One of the three servers cannot create volumes. The other member creates its replica.
     for _ in 0..3 {
         world.paused.insert(2);
         let class = world.state.volumes.values().next().unwrap().class.clone();
@@ -40,7 +40,7 @@ fn a_sealed_volume_goes_only_where_all_its_members_say_that_it_is_empty() {
     let volume = world.leased(&[])[0];
     let members: Vec<u8> =
         (0..3).filter(|n| world.state.volumes[&volume].members.iter().any(|m| m.node == id(*n))).collect();
-    // One of them is away when it is sealed.
+    // One member is absent during the seal.
     world.paused.insert(members[1]);
     world.now += HEARTBEAT_TIMEOUT;
     (0..3).filter(|n| *n != members[1]).for_each(|n| world.report(n));
@@ -79,7 +79,7 @@ fn a_sealed_volume_goes_only_where_all_its_members_say_that_it_is_empty() {
 fn what_was_made_too_close_together_and_never_used_goes_when_there_is_better() {
     let mut world = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "2"), labelled(2, "b", "3")], 2);
     world.is_written = false;
-    // The only server elsewhere is away for a while.
+    // The only server in the other zone is temporarily absent.
     world.paused.insert(2);
     world.now += HEARTBEAT_TIMEOUT;
     (0..2).for_each(|n| world.report(n));
@@ -100,7 +100,7 @@ fn what_was_made_too_close_together_and_never_used_goes_when_there_is_better() {
     assert!(covers_all(&select(&world.view(), &[], 0)));
 }
 
-/// So many sealed volumes on three servers, besides those that take appends.
+/// Three servers with `count` sealed volumes, in addition to the writable ones.
 fn with_sealed(count: usize) -> World {
     let mut world = unlabelled(3, 2);
     let class = world.state.volumes.values().next().unwrap().class.clone();
@@ -140,7 +140,7 @@ fn what_is_done_all_the_time_looks_only_at_what_has_changed() {
         world.change(n, volume, |report| report.read_only_reason = Some("a sync failed".to_owned()));
         let (seen, changed) = world.look();
         assert_eq!(seen.lacking_first, [volume]);
-        // Asked for each server at each heartbeat.
+        // These are queried for every server on every heartbeat.
         let failed = world.live.node(id(n)).unwrap().volumes.failed().len();
         let blank = world.live.blank_volumes().count();
         (idle, changed, failed, blank)
@@ -150,7 +150,7 @@ fn what_is_done_all_the_time_looks_only_at_what_has_changed() {
     assert_eq!((few.0, few.1, few.2), (0, 1, 1));
 }
 
-/// All servers say that there is nothing in the sealed volumes.
+/// Makes all servers report their sealed volumes as empty.
 fn emptied(world: &mut World) {
     for server in world.servers.values_mut() {
         let sealed = server.volumes.values_mut().filter(|volume| volume.state == VolumeState::Sealed);
@@ -223,7 +223,7 @@ fn what_the_map_says_is_not_lost_where_a_server_has_no_room_for_it() {
     let told = confirm(&world.view(), id(0), held.clone());
     assert_eq!(told.len(), held.len());
     let now = world.now;
-    // The only place is taken.
+    // Fill the queue's only slot.
     world.live.send(id(0), Down::FullReport, now);
     world.live.send(id(0), Down::Confirm(told), now);
     assert!(!world.live.speaks(id(0), now), "it is asked for everything at its next report");

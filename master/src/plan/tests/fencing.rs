@@ -1,9 +1,9 @@
-//! Writers, servers and masters that disagree about an epoch can't lose a needle.
+//! Model test: no needle is lost when writers, servers and masters disagree about an epoch.
 //!
-//! A model from a seed: the real plan and state of the masters; servers that keep the rules of a replica (persist the highest
-//! epoch and refuse lower ones, take nothing once sealed, acknowledge when all have it); messages that are late, lost, or
-//! happen without their answer; heartbeats that are cut while appends are not. The rules can be broken one at a time, and the
-//! test must see it.
+//! The seeded model uses the masters' real planner and state. Simulated servers follow the replica rules:
+//! persist the highest epoch, reject lower ones, accept nothing once sealed, and acknowledge only when every
+//! replica has the needle. Requests are delayed or lost, replies are lost, and heartbeats are partitioned
+//! independently of appends. Each rule can be broken deliberately, and the test must detect it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,17 +12,17 @@ use hay_common::random::{SeededRandom, SharedRandom};
 use super::*;
 use crate::state::Member;
 
-/// A rule that is broken on purpose.
+/// The rule that is broken deliberately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Broken {
     Nothing,
-    /// Acknowledged when the primary alone has it.
+    /// An append is acknowledged once only the primary has it.
     OwnSyncOnly,
-    /// The map says sealed before a member has taken the epoch.
+    /// The map shows the seal before any member has persisted the epoch.
     PublishedBeforeSeal,
-    /// Lower epochs are taken, also after a seal.
+    /// Replicas accept lower epochs, even after a seal.
     LowerEpochTaken,
-    /// An empty volume goes from the map before its members have fenced it.
+    /// An empty volume is removed from the map before its members have fenced it.
     RemovedBeforeSeal,
 }
 
@@ -33,7 +33,7 @@ struct Copy {
     needles: BTreeSet<u64>,
 }
 
-/// An append on its way: to each member in turn or not at all.
+/// An append in flight. It reaches the members one at a time, and each delivery can fail.
 struct InFlight {
     needle: u64,
     epoch: Epoch,
@@ -54,12 +54,11 @@ struct Model {
     sessions: BTreeMap<NodeId, (u64, mpsc::Receiver<Down>)>,
     cut: BTreeSet<NodeId>,
     flights: Vec<InFlight>,
-    /// What writers believe the epoch to be; some never hear of another.
+    /// The epoch in each writer's lease. Some writers never learn a newer one.
     leases: Vec<Epoch>,
     next: u64,
     acknowledged: BTreeSet<u64>,
-    /// What a repair would have copied when the map first said that the volume is sealed, from each member that it might
-    /// have chosen.
+    /// The needles on each possible repair source when the map first showed the volume as sealed.
     at_seal: Option<Vec<BTreeSet<u64>>>,
 }
 
@@ -137,7 +136,7 @@ impl Model {
         from + self.random.u32() as usize % (to - from)
     }
 
-    /// So many times of ten.
+    /// Returns true with a probability of `tenths` in ten.
     fn chance(&self, tenths: usize) -> bool {
         self.pick(0, 10) < tenths
     }
@@ -147,7 +146,7 @@ impl Model {
         self.members[at].node
     }
 
-    /// Whether a copy takes an append.
+    /// Offers an append to a replica and returns whether it was stored.
     fn stores(&mut self, node: NodeId, needle: u64, epoch: Epoch) -> bool {
         let rule_broken = self.broken == Broken::LowerEpochTaken;
         let copy = self.copies.get_mut(&node).unwrap();
@@ -181,7 +180,7 @@ impl Model {
                 }
             }
             90..93 => {
-                // A full disk, a failed sync: it seals itself in its own epoch.
+                // After a full disk or a failed sync, a replica seals itself without raising the epoch.
                 let (node, seals) = (self.member(), self.chance(3));
                 self.copies.get_mut(&node).unwrap().sealed |= seals;
             }
@@ -211,7 +210,7 @@ impl Model {
         self.flights.push(InFlight { needle, epoch, missing, failed: false });
     }
 
-    /// One append reaches one more member, or doesn't.
+    /// Tries to deliver one append in flight to its next member.
     fn go_on(&mut self) {
         if self.flights.is_empty() {
             return;
@@ -222,7 +221,7 @@ impl Model {
             (flight.needle, flight.epoch, flight.missing.pop_front().unwrap())
         };
         let lost = self.pick(0, 10);
-        // Lost on the way; or stored, and the answer lost; or stored and heard.
+        // The request is lost (0), or it is stored and the reply is lost (1), or both arrive.
         let stored = lost != 0 && self.stores(node, needle, epoch);
         self.flights[at].failed |= !stored || lost == 1;
         if self.flights[at].missing.is_empty() {
@@ -237,7 +236,7 @@ impl Model {
         self.acknowledged.insert(needle);
     }
 
-    /// Servers do what has reached them.
+    /// One server executes its queued commands and reports.
     fn deliver(&mut self) {
         let node = self.member();
         if self.cut.contains(&node) {
@@ -301,7 +300,7 @@ impl Model {
         }
     }
 
-    /// What is wrong, if anything is.
+    /// Checks the invariants and describes the first violation.
     fn check(&self) -> Result<(), String> {
         if let Some(needle) = self.acknowledged.first()
             && !self.state.volumes.contains_key(&self.volume)
@@ -324,7 +323,7 @@ impl Model {
     }
 }
 
-/// The first seed at which something is wrong.
+/// The first seed that violates an invariant, with the violation.
 fn first_wrong(broken: Broken, seeds: u64) -> Option<(u64, String)> {
     let (mut sealed, mut removed, mut acknowledged) = (0, 0, 0);
     for seed in 0..seeds {

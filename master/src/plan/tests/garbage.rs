@@ -1,4 +1,4 @@
-//! Room that deleted contents take in volumes that take appends, and how large these become.
+//! Tests of garbage in writable volumes, and of target volume sizes.
 
 use super::*;
 use crate::limits::VOLUMES_PER_DISK_MANY;
@@ -6,7 +6,7 @@ use crate::limits::VOLUMES_PER_DISK_MANY;
 const MIB: u64 = 1 << 20;
 
 impl World {
-    /// The disk of the first server.
+    /// Sets the disk size and free space of the first server.
     fn disk(&mut self, total_bytes: u64, free_bytes: u64) {
         let server = self.servers.get_mut(&0).unwrap();
         (server.total_bytes, server.free_bytes) = (total_bytes, free_bytes);
@@ -27,12 +27,12 @@ fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     let most = world.policy.volume_bytes_max;
-    // The disk and its reserve in GiB, and what follows.
+    // Disk size in GiB, reserve in GiB, and the expected target size.
     for (total, reserve, wanted) in [
         (0, 1, most),
         (1, 1, 256 * MIB),
         (40, 1, 640 * MIB),
-        // Seven tenths of it are half of the reserve.
+        // 70% of the target size equals half of the reserve.
         (1_000, 1, GIB * 10 / 14),
         (1_000, 25, 1_000 * GIB / 64),
         (8_192, 1, GIB * 10 / 14),
@@ -52,7 +52,7 @@ fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
     world.settle();
     assert!(world.sealed() == 0 && world.leased(&[]).contains(&volume), "writers have nothing else");
     world.disk(40 * GIB, 10 * GIB);
-    // All that are there are too large at once: one after the other gives way to a new one.
+    // All volumes exceed the target size at once. They are replaced one at a time.
     for volume in world.leased(&[]) {
         world.change(0, volume, |report| report.size_bytes = 640 * MIB);
     }
@@ -73,7 +73,7 @@ fn where_a_server_has_very_many_volumes_further_ones_are_larger() {
     let usual = GIB * 10 / 14;
     for (count, wanted) in [(many, usual), (many * 2, usual * 2), (many * 3, usual * 3)] {
         let server = world.servers.get_mut(&0).unwrap();
-        // Little is left of them, and they never go.
+        // These volumes keep a little live data, so they are never removed.
         for n in server.volumes.len() as u32..count {
             let left = fresh(VolumeId(1_000 + n), Epoch(2), SizeClass::Small);
             server.volumes.insert(left.id, VolumeReport { state: VolumeState::Sealed, needles: 1, ..left });
@@ -112,15 +112,15 @@ fn volumes_full_of_garbage_are_sealed_one_after_the_other_and_writers_always_hav
 #[test]
 fn on_a_full_disk_volumes_are_sealed_for_their_garbage_where_that_makes_room_for_another() {
     let full = GIB + MIB;
-    // Free bytes; what each of four volumes has, and how much of it is garbage; how many are sealed for it.
+    // Free bytes, size of each of the four volumes, garbage in each, and the expected number sealed.
     for (free, size, garbage, sealed) in [
         (full, 150 * MIB, 100 * MIB, 4),
         (full, 100 * MIB, 60 * MIB, 0),
         (full, 2000 * MIB, 500 * MIB, 0),
-        // What is left of one must find room beside it.
+        // A volume's live data must fit beside it during compaction.
         (full, 1000 * MIB, 400 * MIB, 0),
         (full, 900 * MIB, 400 * MIB, 4),
-        // There is still some room for writers.
+        // Writers still have some free space.
         (GIB + 100 * MIB, 150 * MIB, 100 * MIB, 0),
     ] {
         let mut world = World::new(1, 1);
@@ -130,7 +130,7 @@ fn on_a_full_disk_volumes_are_sealed_for_their_garbage_where_that_makes_room_for
         world.disk(40 * GIB, free);
         world.settle();
         assert_eq!(world.sealed(), sealed, "{free} free, {garbage} of {size} are garbage");
-        // When they are compacted there are new ones.
+        // After compaction frees the space, new volumes are created.
         world.disk(40 * GIB, free + sealed as u64 * garbage);
         world.settle();
         assert!(world.serves());

@@ -1,4 +1,4 @@
-//! When servers fail each other, are full, or too few: how many volumes are made, and what is said.
+//! Tests of volume creation and shortage reports when servers are partitioned, full or too few.
 
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NODE_SUSPECTED};
 
@@ -24,7 +24,8 @@ fn members(world: &World, volume: VolumeId) -> Vec<u8> {
     world.state.volumes[&volume].members.iter().map(|member| server(member.node)).collect()
 }
 
-/// A second passes in which somebody writes to each volume that is leased; where `cut` says so, a replica does not take it.
+/// Simulates one second with a write to every leased volume. An append fails if `cut` returns true for the
+/// primary and a replica.
 fn write(world: &mut World, cut: impl Fn(u8, u8) -> bool) {
     world.now += SECOND;
     for n in world.servers.keys().copied().collect::<Vec<_>>() {
@@ -40,7 +41,7 @@ fn write(world: &mut World, cut: impl Fn(u8, u8) -> bool) {
         }
     }
     world.settle();
-    // What is sealed plays no part any more.
+    // Sealed volumes are irrelevant from here on.
     for server in world.servers.values_mut() {
         server.volumes.retain(|_, report| report.state != VolumeState::Sealed);
     }
@@ -56,7 +57,8 @@ fn where_no_append_succeeds_volumes_are_made_ever_more_slowly() {
             (0..600).for_each(|_| write(&mut world, |_, _| true));
             made.push(world.state.volumes.len() - before);
         }
-        // In the last ten minutes of an hour: a pause of five minutes, and what a server gets when it is trusted again.
+        // By the last ten minutes of the hour, the backoff is five minutes. Servers also get volumes whenever
+        // their suspicion expires.
         assert!(made[5] <= usize::from(servers) * 30, "{servers} servers, {replicas} replicas: {made:?}");
         let reason = (0..600).find_map(|_| {
             write(&mut world, |_, _| true);
@@ -66,7 +68,7 @@ fn where_no_append_succeeds_volumes_are_made_ever_more_slowly() {
             }
         });
         assert!(reason.unwrap().contains("connection refused"));
-        // Healed: writing goes on after the pause at the latest.
+        // After the network heals, writes resume within the maximum backoff.
         let is_served = (0..=GROWTH_PAUSE_MAX.as_secs()).any(|_| {
             write(&mut world, |_, _| false);
             covers_all(&select(&world.view(), &[], 0))
@@ -104,7 +106,7 @@ fn a_server_that_is_full_up_to_its_own_reserve_gets_nothing() {
         (server.free_bytes, server.reserve_bytes) = (free, reserve);
         world.report(n);
     };
-    // More than the usual reserve is free, and less than its own.
+    // Free space is above the default reserve but below this server's own.
     let (free, reserve) = (8 * GIB, 10 * GIB);
     assert!(free > FREE_SPACE_RESERVE_BYTES + world.policy.free_bytes_min);
     own(&mut world, 2, free, reserve);
@@ -116,14 +118,14 @@ fn a_server_that_is_full_up_to_its_own_reserve_gets_nothing() {
     world.settle();
     let new: Vec<VolumeId> = world.state.volumes.keys().skip(before).copied().collect();
     assert!(!new.is_empty() && new.iter().all(|volume| !members(&world, *volume).contains(&2)));
-    // Now only one has room.
+    // Now only one server has free space.
     own(&mut world, 1, free, reserve);
     let volumes = world.state.volumes.len();
     world.state.volumes.keys().for_each(|volume| world.live.suspect(*volume, world.now));
     world.settle();
     assert_eq!(world.state.volumes.len(), volumes);
     assert_eq!(shortage(&world.view(), &[]), Some(Shortage::NoRoom { roomy: 1, wanted: 2 }));
-    // A small reserve is as good as the usual one.
+    // A reserve below the default is honoured too.
     own(&mut world, 1, FREE_SPACE_RESERVE_BYTES, 0);
     assert_eq!(excluded(&world.view(), id(1)), None);
 }
@@ -208,7 +210,7 @@ fn a_suspicion_does_not_bring_copies_together_for_good() {
     assert_eq!(close.len(), SIZES.len(), "what writers need, and no more");
     assert_eq!(world.survey().crowded, close.len());
     assert!(covers_all(&select(&world.view(), &[], 0)));
-    // When the suspicion is over they are used no more.
+    // Once the suspicion expires, the badly placed volumes are no longer leased.
     for _ in 0..=NODE_SUSPECTED.as_secs() {
         write(&mut world, |_, _| false);
     }
@@ -229,7 +231,7 @@ fn what_is_refused_because_of_a_seal_is_no_failure() {
     world.change(primary, volume, |report| report.size_bytes = full);
     world.settle();
     assert!(world.state.sealing(volume).is_some());
-    // The other one has sealed first, and refuses what the primary had under way.
+    // The other replica sealed first and rejects the primary's appends in flight.
     world.change(primary, volume, |report| {
         report.read_only_reason = Some("replica failed: the volume is sealed".to_owned());
         report.failed_replica = Some(id(other));

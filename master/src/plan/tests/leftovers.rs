@@ -1,4 +1,4 @@
-//! What is left over is found; what is certain to be of no use goes.
+//! Tests that leftovers are reported, and removed only when certainly useless.
 
 use super::spread::unlabelled;
 use super::*;
@@ -20,7 +20,8 @@ fn a_server_that_is_gone_is_forgotten_once_another_one_speaks_at_its_address() {
     world.settle();
     assert!(!world.state.nodes.contains_key(&id(10)) && world.state.nodes.contains_key(&id(11)));
     assert_eq!(gone(&world.view()), ["elsewhere"], "an operator knows whether it comes back");
-    // One that has volumes may have what nobody else has: it stays, whoever is where it was.
+    // A server with volumes may hold the last copy of a needle, so it stays registered even if its address is
+    // reused.
     world.connect(12, BTreeMap::new());
     world.state.apply(Command::Register { node: id(12), info: at("server-1", 12) });
     world.paused.insert(1);
@@ -36,7 +37,7 @@ fn files_that_are_no_copies_of_their_volumes_are_named_and_stay() {
     assert_eq!(strays(&world.view()), []);
     let is_on = |volume: &Volume| volume.members.iter().any(|member| member.node == id(0));
     let volume = *world.state.volumes.iter().find(|(_, volume)| !is_on(volume)).unwrap().0;
-    // What a repair that was given up has copied.
+    // A partial replica left by a cancelled repair.
     let part = VolumeReport {
         filling: true,
         needles: 3,

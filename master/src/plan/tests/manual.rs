@@ -1,4 +1,4 @@
-//! What an operator asks for: further volumes, and seals.
+//! Tests of the operator commands that create and seal volumes.
 
 use super::spread::{labelled, unlabelled, world_of};
 use super::*;
@@ -7,7 +7,7 @@ use crate::state::NewVolume;
 
 const SMALL: SizeClass = SizeClass::Small;
 
-/// Volumes of small contents that there are already.
+/// Number of existing volumes of the small size class.
 fn small(world: &World) -> usize {
     world.state.volumes.values().filter(|volume| volume.class.size == SMALL).count()
 }

@@ -1,4 +1,5 @@
-//! Two volumes that have one number. The servers here know which needles they hold, and copy those of their sources.
+//! Tests of mixed volumes: two volumes with the same id. The simulated servers track their needles and copy
+//! those of their sources.
 
 use hay_common::limits::VOLUME_BYTES_MAX;
 
@@ -28,12 +29,13 @@ struct Sim {
     world: World,
     held: BTreeMap<u8, Needles>,
     away: BTreeSet<u8>,
-    /// A server, and a needle that no other has and that can't be read there.
+    /// A server, and a needle that only it holds and that is corrupt there.
     spoilt: Option<(u8, u64)>,
 }
 
 impl Sim {
-    /// New masters that keep two copies. Servers 0 and 1 have a volume of one number each; the others are empty.
+    /// New masters configured for two replicas. Servers 0 and 1 hold different volumes with the same id; the
+    /// others are empty.
     fn new(first: Needles, second: Needles) -> Self {
         let volumes = vec![vec![holding(&first)], vec![holding(&second)], vec![], vec![]];
         let mut world = bereft(2, volumes);
@@ -55,13 +57,13 @@ impl Sim {
         self.world.state.volumes[&VOLUME].members.iter().map(|member| number(member.node)).collect()
     }
 
-    /// All that can still be read once everybody is back.
+    /// The needles that are readable once all members are back.
     fn kept(&self) -> Needles {
         let of_members = self.members().into_iter().filter_map(|n| self.held.get(&n));
         of_members.flatten().copied().collect()
     }
 
-    /// Does what it is told.
+    /// Makes server `n` execute its queued commands.
     fn follow(&mut self, n: u8) {
         while let Ok(down) = self.world.servers.get_mut(&n).unwrap().commands.try_recv() {
             let sources = match &down {
@@ -92,7 +94,7 @@ impl Sim {
                         }
                     }
                 }
-                // One that can't ask all of them tries again.
+                // A target that cannot reach all of its sources retries later.
                 Down::Fill { .. } if sources.iter().any(|from| self.away.contains(from)) => {}
                 Down::Fill { epoch, .. } => {
                     let held = self.held.entry(n).or_default();
@@ -100,7 +102,7 @@ impl Sim {
                     let spoilt = self.spoilt.filter(|(at, _)| *at == n || sources.contains(at));
                     if let Some((at, needle)) = spoilt {
                         held.remove(&needle);
-                        // Its own file is written anew without it.
+                        // Its own file is rebuilt without the corrupt needle.
                         self.spoilt = self.spoilt.filter(|_| at != n);
                     }
                     let incomplete = spoilt.is_some();
@@ -111,7 +113,7 @@ impl Sim {
         }
     }
 
-    /// Time passes: so long that who is away is dead, and all others have done what they were told.
+    /// Advances the time until absent servers count as dead and the others have executed their commands.
     fn settle(&mut self) {
         for _ in 0..(HEARTBEAT_TIMEOUT.as_secs() + 10) {
             self.world.now += Duration::from_secs(1);
@@ -147,7 +149,7 @@ impl Sim {
         }
     }
 
-    /// What the leader does by itself.
+    /// Runs the leader's automatic reconciliation once.
     fn tend(&mut self) {
         let Mixed { alike, uneven, .. } = mixed(&self.world.view(), VolumeId(0), 99);
         if !alike.is_empty() {
@@ -158,7 +160,7 @@ impl Sim {
         }
     }
 
-    /// All are there, and left to themselves.
+    /// Brings all servers back and lets automatic reconciliation finish.
     fn heal(&mut self) {
         (0..SERVERS).for_each(|n| self.comes(n));
         for _ in 0..10 {
@@ -179,7 +181,7 @@ fn nobody_takes_the_place_of_a_server_that_may_hold_what_no_other_has() {
     assert!(sim.members().len() == 3 && sim.members().contains(&1), "a copy more, and nobody leaves");
     sim.tend();
     assert!(sim.is_mixed(), "those that are there are alike, and one is away");
-    // Not even a command that was planned before says otherwise.
+    // The state machine also rejects a replacement that was planned earlier.
     let epoch = sim.world.state.volumes[&VOLUME].epoch;
     let command = Command::Fill { volume: VOLUME, epoch, target: id(3), replaces: Some(id(1)) };
     assert!(matches!(sim.world.state.apply(command), Outcome::Refused(_)));
@@ -188,7 +190,7 @@ fn nobody_takes_the_place_of_a_server_that_may_hold_what_no_other_has() {
     assert!(!sim.is_mixed());
     let all = Needles::from([1, 2, 3, 4, 5]);
     assert!(sim.members().iter().all(|n| sim.held[n] == all), "{:?}", sim.held);
-    // From now on it is a volume like any: there are three copies, and two are wanted.
+    // It is now an ordinary volume, with three replicas and a target of two.
     let gone: Vec<u8> = sim.members().into_iter().take(2).collect();
     gone.iter().for_each(|n| sim.goes(*n));
     sim.does(repair(&sim.world.view(), VOLUME));
@@ -213,7 +215,7 @@ fn a_server_that_dies_while_it_is_completed_keeps_nobody_from_making_another_cop
 #[test]
 fn a_server_that_has_lost_its_file_is_no_reason_to_forget_what_was_in_it() {
     let mut sim = Sim::new(Needles::from([1, 2]), Needles::from([3]));
-    // As many servers as copies: a lost copy would be written anew where it was.
+    // With as many servers as replicas, a lost replica of an ordinary volume would be rebuilt in place.
     (2..SERVERS).for_each(|n| sim.goes(n));
     let file = sim.world.servers.get_mut(&1).unwrap().volumes.remove(&VOLUME).unwrap();
     sim.settle();
@@ -243,7 +245,7 @@ fn who_is_lost_for_good_is_given_up_when_somebody_says_so() {
     assert!(!sim.is_mixed() && sim.members() == BTreeSet::from([0]), "one copy is like itself");
     sim.does(repair(&sim.world.view(), VOLUME));
     assert_eq!(sim.members().len(), 2);
-    // The last one is never given up.
+    // The last replica is never abandoned.
     let mut sim = Sim::new(Needles::from([1]), Needles::from([2]));
     [0, 1].into_iter().for_each(|n| sim.goes(n));
     assert_eq!(ask(&sim, "server-1"), Err(Irreparable::NoSource));
@@ -266,7 +268,7 @@ fn a_server_that_answers_is_given_up_only_where_its_copy_must_be_written_anew() 
     }
 }
 
-/// It was wiped, and is back at its old address with another id.
+/// The lost server was wiped and is back at its old address with a new id.
 #[test]
 fn who_comes_in_the_place_of_a_lost_server_is_not_given_up_when_that_is_asked_for_again() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
@@ -285,7 +287,7 @@ fn who_comes_in_the_place_of_a_lost_server_is_not_given_up_when_that_is_asked_fo
 
 #[test]
 fn a_copy_that_may_lack_needles_is_completed_unless_its_file_has_no_place_for_them() {
-    // A volume is sealed when it is nearly full, so that most are.
+    // Volumes are sealed when nearly full, so this is the common case.
     for (size_bytes, target) in [(VOLUME_BYTES_MAX / 100 * 96, 1), (VOLUME_BYTES_MAX - 1, 0)] {
         let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
         sim.world.change(1, VOLUME, |copy| (copy.incomplete, copy.size_bytes) = (true, size_bytes));
@@ -294,7 +296,7 @@ fn a_copy_that_may_lack_needles_is_completed_unless_its_file_has_no_place_for_th
     }
 }
 
-/// Each may need room for all that the other has, though both are equally large.
+/// Each replica may need space for all of the other's data, even if both have the same size.
 #[test]
 fn copies_complete_each_other_by_themselves_only_where_there_is_room_for_both() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
@@ -305,7 +307,7 @@ fn copies_complete_each_other_by_themselves_only_where_there_is_room_for_both() 
     }
 }
 
-/// Whoever copies from it may lack needles as long as it is there.
+/// As long as the damaged replica exists, any replica that copies from it is incomplete.
 #[test]
 fn a_damaged_copy_is_written_anew_however_many_others_there_are() {
     for has_others in [true, false] {
@@ -331,11 +333,11 @@ fn copies_that_hold_the_same_when_they_are_entered_are_one_volume() {
     assert!(!sim.is_mixed() && sim.members().len() == 2);
 }
 
-/// It would have both volumes then, and call itself whole.
+/// The target would otherwise hold both volumes and report itself complete.
 #[test]
 fn a_server_that_keeps_something_else_under_the_number_is_not_filled() {
     let mut sim = Sim::new(Needles::from([1]), Needles::from([1]));
-    // Another volume comes to the only servers that could take a copy.
+    // The only possible targets hold a different volume with the same id.
     for n in 2..SERVERS {
         let other = Needles::from([7, 8]);
         sim.held.insert(n, other.clone());
@@ -350,7 +352,7 @@ fn a_server_that_keeps_something_else_under_the_number_is_not_filled() {
     assert!(!sim.is_mixed() && sim.held.values().all(|held| held.len() == 3), "{:?}", sim.held);
 }
 
-/// Its server was away when another took its place, say.
+/// For example, a replica that was replaced while its server was absent.
 #[test]
 fn a_copy_that_was_left_behind_is_no_other_volume() {
     let same = Needles::from([1, 2]);
@@ -366,7 +368,7 @@ fn a_copy_that_was_left_behind_is_no_other_volume() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Whatever is asked for while servers come and go, what each of them has brought stays in the volume.
+    /// No sequence of repairs and server outages loses a needle that any server contributed.
     #[test]
     fn no_repair_drops_a_needle_of_two_volumes_that_became_one(
         events in prop::collection::vec((0u8..5, 0..SERVERS), 0..16),

@@ -23,16 +23,16 @@ use crate::limits::NODE_FAILED_VOLUMES_MAX;
 use crate::live::{Down, Heard, Report, VolumeReport};
 use crate::state::{Command, Configuration, Node, Outcome};
 
-/// Servers that do what they are told, a leader that does what its plans say, and a clock.
+/// A simulated cluster: a leader that executes its plans, servers that execute its commands, and a clock.
 struct World {
     state: State,
     live: Live,
     policy: Policy,
     now: Duration,
     servers: BTreeMap<u8, Server>,
-    /// These do nothing.
+    /// Servers that do not execute commands.
     paused: BTreeSet<u8>,
-    /// Somebody has written to each volume before it is sealed.
+    /// Whether volumes are treated as non-empty when they are sealed.
     is_written: bool,
     lacking: Lacking,
 }
@@ -102,7 +102,7 @@ impl World {
         self.state.apply(Command::Register { node: id(n), info: info(n) });
         let (tx, commands) = mpsc::channel(100);
         let session = self.live.connect(id(n), tx, self.now);
-        // One that does not tell how large its disk is.
+        // This server does not report its disk size.
         let (free_bytes, reserve_bytes, total_bytes) = (100 * GIB, GIB, 0);
         let server = Server { session, commands, volumes, free_bytes, reserve_bytes, total_bytes };
         self.servers.insert(n, server);
@@ -133,7 +133,7 @@ impl World {
         View { state: &self.state, live: &self.live, now: self.now, policy: &self.policy }
     }
 
-    /// One plan, carried out; whether there was anything to do.
+    /// Computes and executes one plan. Returns whether the plan had any actions.
     fn step(&mut self) -> bool {
         let plan = decide(&self.view());
         let busy = plan != Plan::default();
@@ -175,7 +175,7 @@ impl World {
                     known.needles = known.needles.max(u64::from(self.is_written));
                 }
                 Down::Confirm(confirmed) => {
-                    // A server deletes nothing that holds anything, whoever says so.
+                    // A server never deletes a non-empty volume, even if the master reports it as dropped.
                     let may_go = |v: &VolumeReport| confirmed.iter().any(|c| c.gone && c.volume == v.id);
                     server.volumes.retain(|_, volume| volume.needles > 0 || !may_go(volume));
                 }
@@ -201,7 +201,7 @@ impl World {
         panic!("plans never end: {:?}", decide(&self.view()));
     }
 
-    /// What is seen of all volumes, and how many were looked at for it.
+    /// Updates the survey. Returns it with the number of volumes rechecked.
     fn look(&mut self) -> (Survey, usize) {
         let (news, mut lacking) = (self.live.take_news(), std::mem::take(&mut self.lacking));
         let looked_at = lacking.look(&self.view(), news, usize::MAX);
@@ -269,7 +269,7 @@ fn what_can_not_be_written_is_replaced_within_bounds() {
         assert!(!world.leased(&[]).contains(&volume));
         world.settle();
     }
-    // Each one is sealed, so that it can be repaired, and replaced until the disk has failed too often.
+    // Each failed volume is sealed for repair and replaced, until the server has too many failures.
     let failed = world.state.volumes.values().filter(|volume| volume.state == VolumeState::Sealed);
     assert_eq!(failed.count(), world.state.volumes.len());
     let others = SIZES.len() * world.policy.active_per_class - 1;
@@ -291,7 +291,7 @@ fn the_only_copy_that_can_not_be_written_to_is_sealed_and_repaired() {
     assert_eq!(world.survey().lacking_first, [volume]);
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.steps.len(), plan.steps[0].target, plan.steps[0].replaces), (1, id(1 - n), None));
-    // Where its server is away nobody can fence it: it may be well.
+    // While its only server is absent, a volume cannot be fenced, and it may still be healthy.
     let other = world.leased(&[])[0];
     let n = if world.state.volumes[&other].members[0].node == id(0) { 0 } else { 1 };
     world.paused.insert(n);
@@ -358,7 +358,7 @@ fn a_silent_server_is_left_out_after_its_time_and_its_commands_are_repeated() {
     assert!(!world.live.alive(id(9), world.now), "never heard of since the leadership began");
     assert!(world.live.alive(id(9), Duration::from_secs(101)), "a new leader calls nobody dead");
 
-    // A server that does not obey is told again, not at once.
+    // An ignored command is resent, but only after a delay.
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     let now = world.now;
@@ -393,7 +393,7 @@ fn a_seal_waits_for_the_living_and_not_for_the_dead() {
     let (volume, members) =
         world.state.volumes.iter().map(|(id, v)| (*id, v.members.clone())).next().unwrap();
     let server = |member: usize| if members[member].node == id(0) { 0 } else { 1 };
-    // One replica sealed itself; the other still takes appends.
+    // One replica has sealed itself; the other still accepts appends.
     world.change(server(0), volume, |report| report.state = VolumeState::Sealed);
     let plan = decide(&world.view());
     assert!(plan.commands.contains(&Command::Seal { volume, epoch: Epoch(1), fence: Epoch(1) }));
@@ -408,7 +408,7 @@ fn a_seal_waits_for_the_living_and_not_for_the_dead() {
     assert_eq!(told.len(), 2);
     world.change(server(0), volume, |report| report.epoch = Epoch(2));
     assert!(!decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
-    // The other dies instead of answering.
+    // The other replica dies instead of answering.
     world.now += HEARTBEAT_TIMEOUT;
     world.report(server(0));
     assert!(decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
@@ -418,7 +418,7 @@ fn a_seal_waits_for_the_living_and_not_for_the_dead() {
 fn a_seal_does_not_wait_for_a_member_whose_disk_has_failed() {
     let mut world = World::new(3, 3);
     let volume = *world.state.volumes.keys().next().unwrap();
-    // It lives, and can't persist anything any more.
+    // This server is alive but can no longer persist anything.
     world.paused.insert(2);
     world.change(2, volume, |report| report.read_only_reason = Some("a write failed".to_owned()));
     let plan = decide(&world.view());
@@ -436,12 +436,12 @@ fn a_seal_does_not_wait_for_a_member_whose_disk_has_failed() {
     assert!(!decide(&world.view()).commands.contains(&sealed), "the other that is well will answer");
     seal(&mut world, 1);
     assert!(decide(&world.view()).commands.contains(&sealed));
-    // One that stopped because another failed can seal, and is waited for.
+    // A replica that stopped because of another's failure can still seal, so the master waits for it.
     world.change(2, volume, |report| report.failed_replica = Some(id(1)));
     assert!(!decide(&world.view()).commands.contains(&sealed));
 }
 
-/// A server's report of many volumes: so many parts, of which `heard` have come.
+/// Splits a server's full report into `parts` and delivers the first `heard` of them.
 fn report_in_parts(world: &mut World, n: u8, parts: usize, heard: usize) -> Vec<Heard> {
     let server = &world.servers[&n];
     let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
@@ -496,7 +496,7 @@ fn what_is_in_a_part_of_a_report_that_has_not_come_yet_is_not_lost() {
         assert!(world.live.speaks(id(1), world.now));
         assert_eq!(decide(&world.view()), Plan::default());
     }
-    // What the last part does not bring either is lost.
+    // A volume that is still unlisted after the last part counts as lost.
     let gone = *held.keys().next().unwrap();
     world.servers.get_mut(&1).unwrap().volumes.remove(&gone);
     report_in_parts(&mut world, 1, 3, 3);

@@ -1,4 +1,4 @@
-//! Sealed volumes brought back to their number of copies.
+//! Tests of repairs that restore a sealed volume's replica count.
 
 use hay_common::limits::FILL_FAILURES_MAX;
 
@@ -20,7 +20,7 @@ fn other_copy(target: NodeId, replaces: Option<NodeId>) -> RepairStep {
 }
 
 impl World {
-    /// Does what a repair of a volume says.
+    /// Plans a repair and commits it.
     pub(super) fn repair(&mut self, volume: VolumeId) -> Repair {
         let plan = repair(&self.view(), volume).unwrap();
         self.carry_out(volume, plan)
@@ -41,7 +41,7 @@ impl World {
         plan
     }
 
-    /// A server says of a volume in its present epoch what `change` makes of a sealed and whole one.
+    /// Makes a server report a complete, sealed replica in the current epoch, modified by `change`.
     fn says(&mut self, node: NodeId, volume: VolumeId, change: impl FnOnce(&mut VolumeReport)) {
         let Volume { epoch, class, .. } = &self.state.volumes[&volume];
         let state = VolumeState::Sealed;
@@ -51,14 +51,14 @@ impl World {
         self.report(server(node));
     }
 
-    /// A server has so much room above its reserve, and above what it leaves to writers.
+    /// Sets a server's free space to `bytes` above its reserve and the headroom for writers.
     pub(super) fn has_room(&mut self, node: NodeId, bytes: u64) {
         let known = self.servers.get_mut(&server(node)).unwrap();
         known.free_bytes = known.reserve_bytes + self.policy.free_bytes_min + bytes;
         self.report(server(node));
     }
 
-    /// Time passes until all but these count as dead.
+    /// Advances the time until all servers except `living` count as dead.
     fn die(&mut self, living: &[NodeId]) {
         self.now += HEARTBEAT_TIMEOUT;
         self.paused.extend(self.servers.keys().copied().filter(|n| !living.contains(&id(*n))));
@@ -69,7 +69,7 @@ impl World {
         self.state.volumes[&volume].members.iter().map(|member| member.node).collect()
     }
 
-    /// From whom a server is told to copy.
+    /// The sources in the fill command for `target`, if one is due.
     fn sources(&self, target: NodeId) -> Option<Vec<NodeId>> {
         decide(&self.view()).down.into_iter().find_map(|(node, down)| match down {
             Down::Fill { sources, .. } if node == target => {
@@ -80,7 +80,7 @@ impl World {
     }
 }
 
-/// A sealed volume with two whole copies, and their servers; the other servers hold nothing of it.
+/// A sealed volume with two complete replicas. Returns its two members and the remaining servers.
 fn sealed(servers: u8) -> (World, VolumeId, NodeId, NodeId, Vec<NodeId>) {
     let mut world = World::new(servers, 2);
     let (volume, members) = {
@@ -107,7 +107,8 @@ fn server(node: NodeId) -> u8 {
     (0..20).find(|n| id(*n) == node).unwrap()
 }
 
-/// A volume of three servers, sealed because the second of its two members died.
+/// A volume that was sealed because the second of its two members died. Returns the survivor and the dead
+/// member.
 fn with_a_dead_member(servers: u8) -> (World, VolumeId, NodeId, NodeId) {
     let mut world = World::new(servers, 2);
     let (volume, members) = {
@@ -143,7 +144,7 @@ fn a_dead_members_place_is_taken_once_the_copy_is_whole() {
     let running = repair(&world.view(), volume).unwrap();
     assert_eq!(running.steps, [RepairStep { running: true, ..step }]);
 
-    // Told where to copy from: from who is there.
+    // The fill command lists only live sources.
     let plan = decide(&world.view());
     let fill = plan.down.iter().find_map(|(node, down)| match down {
         Down::Fill { sources, members, epoch, .. } => Some((*node, sources.clone(), members.clone(), *epoch)),
@@ -153,7 +154,7 @@ fn a_dead_members_place_is_taken_once_the_copy_is_whole() {
     assert_eq!((node, epoch), (step.target, filling.epoch));
     assert_eq!(sources.iter().map(|peer| peer.node).collect::<Vec<_>>(), [left]);
     assert_eq!(members.iter().map(|peer| peer.node).collect::<Vec<_>>(), [left, step.target]);
-    // A volume that is not whole yet, or is of an older epoch, ends nothing.
+    // A report that is still filling, or has an older epoch, does not finish the repair.
     let class = filling.class.size;
     for (epoch, filling) in [(epoch, true), (Epoch(epoch.0 - 1), false)] {
         let report = VolumeReport { state: VolumeState::Sealed, filling, ..fresh(volume, epoch, class) };
@@ -168,7 +169,7 @@ fn a_dead_members_place_is_taken_once_the_copy_is_whole() {
     assert_eq!(nodes, [left, step.target]);
     assert!(done.members.iter().all(|m| m.part == Part::Replica) && world.state.jobs.is_empty());
     assert_eq!(repair(&world.view(), volume).unwrap().steps, []);
-    // Whoever was replaced is a stranger when it comes back.
+    // The replaced server is a non-member when it returns.
     let had = world.servers[&server(dead)].volumes.clone();
     world.connect(server(dead), had);
     let told = confirm(&world.view(), dead, [volume]);
@@ -229,7 +230,7 @@ fn what_can_not_be_repaired_says_why() {
     let whole = World::new(3, 2);
     let open = *whole.state.volumes.keys().next().unwrap();
     assert_eq!(repair(&whole.view(), open), Err(Irreparable::NotSealed));
-    // The state machine minds the last copy, whoever planned.
+    // The state machine protects the last replica regardless of the planner.
     let other = world.state.volumes[&volume].members.iter().find(|m| m.node != left).unwrap().node;
     let epoch = world.state.volumes[&volume].epoch;
     let done = world.state.apply(Command::Complete { volume, epoch, target: left });
@@ -245,7 +246,7 @@ fn what_can_not_be_repaired_says_why() {
 #[test]
 fn a_replica_that_has_missed_a_seal_is_told_and_not_filled() {
     let (mut world, volume, left, dead) = with_a_dead_member(3);
-    // It comes back with its old epoch, and nobody has told it yet.
+    // It returns with its old epoch and has not been confirmed yet.
     let had = world.servers[&server(dead)].volumes.clone();
     world.connect(server(dead), had);
     let plan = repair(&world.view(), volume).unwrap();
@@ -255,7 +256,7 @@ fn a_replica_that_has_missed_a_seal_is_told_and_not_filled() {
         (told[0].epoch, told[0].state, told[0].part),
         (Epoch(2), VolumeState::Sealed, Some(Part::Replica))
     );
-    // Alone it is a copy to wait for, not one that is lost.
+    // When it is the only replica left, it counts as present rather than lost.
     world.now += HEARTBEAT_TIMEOUT;
     world.report(server(dead));
     let plan = repair(&world.view(), volume);
@@ -279,7 +280,7 @@ fn a_target_that_can_not_be_filled_gives_way_to_another() {
             report.fill_failures = times;
         });
     };
-    // Not for a failure that may pass, nor where a source has failed.
+    // A transient failure, or a failure of a source, does not change the target.
     fails(&mut world, FILL_FAILURES_MAX - 1);
     let running = repair(&world.view(), volume).unwrap();
     assert!(running.cancel.is_empty() && running.steps[0].problem.as_deref() == Some("a write failed"));
@@ -289,13 +290,13 @@ fn a_target_that_can_not_be_filled_gives_way_to_another() {
     assert_eq!((cancelled(&again), again.steps.len()), (vec![(first.target, false)], 1));
     assert_eq!(again.cancel[0].reason, "a write failed");
     assert!(again.steps[0].target != first.target && again.steps[0].replaces == Some(dead));
-    // Where the only copies lack needles, what the target holds may be nowhere else.
+    // If all other replicas are incomplete, the target may hold the last copy of a needle.
     let left = world.state.volumes[&volume].members[0].node;
     world.change(server(left), volume, |report| report.incomplete = true);
     assert!(repair(&world.view(), volume).unwrap().cancel.is_empty());
 }
 
-/// What an operator who repairs a volume does to it; the needles of `from` and of the target are both at the target then.
+/// Runs one operator repair and returns its target, which then holds the needles of all replicas.
 fn repair_once(world: &mut World, volume: VolumeId, held: &mut BTreeMap<NodeId, BTreeSet<u64>>) -> NodeId {
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.whole, plan.unsure, plan.steps.len()), (0, true, 1), "one at a time");
@@ -325,7 +326,7 @@ fn two_replicas_that_lack_needles_complete_each_other() {
     };
     world.change(server(members[0].node), volume, |report| report.state = VolumeState::Sealed);
     world.settle();
-    // The torn tails of both are cut: each lacks what the other has.
+    // Both replicas had a torn tail truncated, so each is missing a needle that the other has.
     let mut held = BTreeMap::new();
     for (member, needles) in members.iter().zip([BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])]) {
         world.change(server(member.node), volume, |report| {
@@ -342,7 +343,7 @@ fn two_replicas_that_lack_needles_complete_each_other() {
 
 #[test]
 fn the_only_copy_of_a_needle_may_be_the_one_that_is_away() {
-    // All was killed: A lacks the end of what it had, and B is not back yet.
+    // After all servers were killed, A has lost its tail and B is not back yet.
     let (mut world, volume, a, b, others) = sealed(3);
     world.says(a, volume, lacks);
     world.die(&[a, others[0]]);
@@ -355,7 +356,7 @@ fn the_only_copy_of_a_needle_may_be_the_one_that_is_away() {
     assert_eq!(world.members(volume), BTreeSet::from([a, b, others[0]]));
     assert_eq!(world.state.fills(volume).count(), 0);
     assert_eq!(repair(&world.view(), volume).unwrap().steps, [in_place(a)], "they complete each other");
-    // B comes back whole, and the others are completed from it.
+    // B returns complete, and the others catch up from it.
     world.paused.remove(&server(b));
     let had = world.servers[&server(b)].volumes.clone();
     world.connect(server(b), had);
@@ -372,7 +373,7 @@ fn a_copy_that_lacks_needles_takes_nobodys_place() {
     world.die(&[a, others[0]]);
     let plan = world.repair(volume);
     assert_eq!(plan.steps, [other_copy(others[0], Some(b))]);
-    // One needle could not be read at A: B may have it.
+    // One needle was unreadable on A, and B may have it.
     world.says(others[0], volume, lacks);
     world.paused.insert(server(others[0]));
     world.settle();
@@ -409,7 +410,7 @@ fn a_copy_that_is_being_completed_is_what_is_left_when_its_source_dies() {
         lacks(report);
         report.filling = true;
     });
-    // A's disk dies for good.
+    // A's disk fails permanently.
     world.die(&[b, others[0]]);
     let addresses = world.state.addresses(&world.state.volumes[&volume]);
     assert!(addresses.contains(&format!("server-{}", server(b))), "it is read from: {addresses:?}");
@@ -435,12 +436,12 @@ fn a_copy_that_can_not_be_written_to_is_a_source() {
 
 #[test]
 fn where_no_other_server_is_left_a_copy_is_written_anew_where_it_is() {
-    // As many servers as replicas; one sync has failed.
+    // There are as many servers as replicas, and a sync has failed on one.
     let (mut world, volume, a, b, _) = sealed(2);
     world.says(b, volume, unfit);
     assert_eq!(world.repair(volume).steps, [in_place(b)]);
     assert_eq!(world.sources(b), Some(vec![a]));
-    // Its old file is what the server has until then.
+    // The server reports its old file until the rebuild finishes.
     world.says(b, volume, |report| {
         unfit(report);
         report.filling = true;
@@ -451,7 +452,7 @@ fn where_no_other_server_is_left_a_copy_is_written_anew_where_it_is() {
     assert_eq!(repair(&world.view(), volume).unwrap().whole, 2);
     assert_eq!(world.state.fills(volume).count(), 0);
 
-    // Both are damaged, in different places: one after the other, and the other one is its source.
+    // Both are corrupt in different places. They are rebuilt one at a time, each from the other.
     world.says(a, volume, unfit);
     world.says(b, volume, unfit);
     let plan = world.repair(volume);
@@ -465,13 +466,13 @@ fn where_no_other_server_is_left_a_copy_is_written_anew_where_it_is() {
     world.says(first, volume, |_| {});
     assert_eq!(repair(&world.view(), volume).unwrap().whole, 2);
 
-    // The other one is gone for good: what can be read of its own file.
+    // The other server is permanently gone, so the replica is rebuilt from its own readable needles.
     world.says(a, volume, unfit);
     world.die(&[a]);
     assert_eq!(world.repair(volume).steps, [in_place(a)]);
     assert_eq!(world.sources(a), Some(vec![]));
 
-    // A server that has lost the volume, and nothing else.
+    // A server that has lost only this volume.
     let (mut world, volume, a, b, _) = sealed(2);
     world.servers.get_mut(&server(b)).unwrap().volumes.remove(&volume);
     world.report(server(b));
@@ -484,7 +485,7 @@ fn where_no_other_server_is_left_a_copy_is_written_anew_where_it_is() {
 
 #[test]
 fn a_copy_that_waits_for_the_only_other_one_begins_by_itself() {
-    // Its file can't be written to, and its server is the only one; it has begun to write it anew, or not yet.
+    // The only live server has an unwritable file. Its rebuild may or may not have started.
     for has_begun in [true, false] {
         let (mut world, volume, a, b, others) = sealed(3);
         world.says(a, volume, unfit);
@@ -495,14 +496,14 @@ fn a_copy_that_waits_for_the_only_other_one_begins_by_itself() {
             unfit(report);
             report.filling = has_begun;
         });
-        // Another one comes, and is to get a copy too.
+        // A second server connects and becomes another target.
         world.paused.remove(&server(others[0]));
         world.connect(server(others[0]), BTreeMap::new());
         let plan = world.repair(volume);
         let replaces = (!has_begun).then_some(b);
         assert_eq!(plan.steps[1..], [other_copy(others[0], replaces)]);
         assert_eq!(world.sources(others[0]), None, "nobody can be copied from yet");
-        // The first is whole, in the epoch in which it was told to be.
+        // The first rebuild finishes, in the epoch in which it started.
         world.says(a, volume, |report| report.epoch = begun_in);
         world.settle();
         assert_eq!(world.state.fills(volume).count(), 0, "begun: {has_begun}");
@@ -513,7 +514,7 @@ fn a_copy_that_waits_for_the_only_other_one_begins_by_itself() {
 
 #[test]
 fn a_copy_is_written_anew_only_where_there_is_room_for_it() {
-    // As many servers as replicas; a sync has failed on one, whose disk is nearly full.
+    // There are as many servers as replicas. A sync has failed on one whose disk is nearly full.
     let (mut world, volume, a, b, _) = sealed(2);
     world.says(a, volume, |report| report.size_bytes = 10 * GIB);
     world.says(b, volume, unfit);
@@ -525,14 +526,14 @@ fn a_copy_is_written_anew_only_where_there_is_room_for_it() {
         *node == b && matches!(down, Down::Fill { size_bytes, .. } if *size_bytes == 10 * GIB)
     };
     assert!(decide(&world.view()).down.iter().any(is_told), "it looks for itself, too");
-    // What it writes takes the room away: no reason to give it up.
+    // The rebuild itself uses up the free space, which is no reason to cancel it.
     world.has_room(b, 0);
     world.says(b, volume, |report| {
         unfit(report);
         report.filling = true;
     });
     assert!(repair(&world.view(), volume).unwrap().steps[0].running);
-    // But others have written too, and there is none left for the rest.
+    // Other writes have used space too, so the rebuild cannot finish.
     world.says(b, volume, |report| {
         unfit(report);
         report.fill_failures = 1;
@@ -583,7 +584,7 @@ fn who_has_said_nothing_yet_to_a_new_leader_keeps_its_place() {
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.whole, plan.steps), (2, vec![]));
 
-    // B is lost after all, and another copy is made. Its server comes back while it has just begun.
+    // B dies and a new replica is started. The target reconnects just after the fill begins.
     world.die(&[a, others[0], others[1]]);
     let target = world.repair(volume).steps[0].target;
     let (commands, _told) = mpsc::channel(100);
@@ -614,7 +615,7 @@ fn a_volume_whose_replica_may_lack_needles_is_sealed() {
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
     assert_eq!(repair(&world.view(), volume).unwrap().steps, [in_place(member)]);
-    // There is nothing to compare the only one with.
+    // A sole replica has nothing to be compared with, so it is not sealed.
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     world.change(0, volume, lacks);
@@ -656,7 +657,7 @@ fn a_volume_that_can_not_be_made_is_given_up() {
 
 #[test]
 fn room_that_another_copy_will_take_is_not_given_twice() {
-    // Two volumes have lost the same server, and the only other one has room for one of them.
+    // Two volumes have lost the same server, and the only possible target has space for one of them.
     let (mut world, first, a, b, others) = sealed(3);
     let are_theirs = |volume: &Volume| volume.members.iter().all(|member| [a, b].contains(&member.node));
     let mut theirs = world.state.volumes.iter().filter(|(id, volume)| **id != first && are_theirs(volume));

@@ -1,4 +1,4 @@
-//! Where volumes are, and that no one server is needed by all of them.
+//! Tests of replica placement, and that writes never depend on any one server.
 
 use super::*;
 
@@ -21,7 +21,7 @@ pub(super) fn unlabelled(servers: u8, replicas: u8) -> World {
     world_of((0..servers).map(|n| labelled(n, "", "")).collect(), replicas)
 }
 
-/// For each server: a volume of each class without it, in every lease.
+/// Asserts that for every server, each lease has a volume of each class that avoids it.
 fn does_without_any(world: &World) {
     for turn in 0..12 {
         let leased = select(&world.view(), &[], turn);
@@ -73,7 +73,7 @@ fn replicas_are_in_zones_then_racks_of_their_own() {
         assert_eq!(racks.len(), 2, "{volume:?}");
     }
     does_without_any(&world);
-    // Only one server is elsewhere: labels go before the wish to do without it.
+    // Only one server is in the other zone. Spreading over zones takes priority over avoiding that server.
     let lone = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "1"), labelled(2, "b", "1")], 2);
     let far = id(2);
     assert!(lone.state.volumes.values().all(|v| v.members.iter().any(|m| m.node == far)));
@@ -101,7 +101,7 @@ fn when_a_server_dies_writers_go_on_and_its_volumes_are_sealed_and_replaced() {
     assert!(world.state.volumes.len() > before, "others were made on the survivors");
     let leased = select(&world.view(), &[], 0);
     assert!(covers_all(&leased) && leased.len() == 8);
-    // Had it only been paused, it would hear of each seal when it goes on.
+    // If it was only paused, it finds every seal in its queue when it resumes.
     let paused = &mut world.servers.get_mut(&2).unwrap().commands;
     let mut seals = 0;
     while let Ok(down) = paused.try_recv() {
@@ -111,7 +111,7 @@ fn when_a_server_dies_writers_go_on_and_its_volumes_are_sealed_and_replaced() {
     }
     let with_it = |v: &&Volume| v.state == VolumeState::Sealed && v.members.iter().any(|m| m.node == dead);
     assert_eq!(seals, world.state.volumes.values().filter(with_it).count());
-    // It comes back with what it had: left behind, and told so.
+    // It returns with stale replicas, and the confirmations carry the seals.
     let had = world.servers[&2].volumes.clone();
     world.connect(2, had);
     let mut told = Vec::new();
@@ -153,7 +153,8 @@ fn a_server_that_failed_as_a_replica_gets_nothing_new_and_is_not_waited_for() {
         let new = world.state.volumes.iter().skip(before);
         assert!(new.flat_map(|(_, v)| &v.members).all(|m| m.node != failed), "nothing new goes there");
     }
-    // Nobody has sealed yet: nothing is published. The primary alone is enough then; the failed one still reports.
+    // The seal is not published until a member has persisted it. The primary alone then suffices, although
+    // the failed server still reports.
     assert!(!decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
     world.change(primary, volume, |report| {
         report.epoch = Epoch(2);
@@ -166,7 +167,7 @@ fn a_server_that_failed_as_a_replica_gets_nothing_new_and_is_not_waited_for() {
     assert!(world.live.is_well(failed, world.now), "it has come back");
 }
 
-/// `by` says of one of its volumes with `failed` that it can't be written to any more.
+/// Makes server `by` report that `failed` failed as a replica of a volume that they share.
 fn accuse(world: &mut World, by: u8, failed: u8) {
     let shared = |v: &&VolumeReport| {
         let members = &world.state.volumes[&v.id].members;
@@ -187,7 +188,7 @@ fn what_a_server_met_while_it_was_cut_off_is_not_held_against_the_others() {
     accuse(&mut world, 1, 2);
     world.settle();
     assert!(!world.live.is_well(id(2), world.now));
-    // Its own calls failed all the same. It says so when it comes back: by a new stream, or by the old one.
+    // Its own calls failed too. It reports them when it returns, on a new stream or on the old one.
     let mut had = world.servers[&2].volumes.clone();
     for report in had.values_mut() {
         report.read_only_reason = Some("replica failed".to_owned());
@@ -226,7 +227,8 @@ fn a_server_that_was_paused_is_counted_on_again_by_whichever_stream_it_comes_bac
     world.paused.remove(&2);
     world.report(2);
     assert!(world.live.is_well(id(2), world.now));
-    // At once, not when the suspicion would be over: another server may be the next.
+    // It is used again immediately, without waiting for the suspicion to expire, because another server may
+    // fail next.
     world.settle();
     does_without_any(&world);
 }
