@@ -22,7 +22,7 @@ const VERSION: u16 = 2;
 ///
 /// ```text
 /// 0       8         10     12       16            32        40        48        752      1776
-/// | magic | version | zero | volume | incarnation | covered | garbage | lengths | counts | CRC32C of the above |
+/// | magic | version | zero | volume | incarnation | covered | garbage | lengths | counts | CRC32C |
 /// lengths: longest data in each of 176 classes (4 each); counts: entries in each of 256 shards (4 each)
 ///
 /// per shard: | entries (9 each) ... | CRC32C, seeded with incarnation, volume, covered and shard number |

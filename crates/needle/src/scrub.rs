@@ -19,7 +19,8 @@ const VERSION: u16 = 1;
 ///
 /// ```text
 /// 0       8         10     12       16            32   40      48
-/// | magic | version | zero | volume | incarnation | at | ended | offset / 8 per corrupt record (4) | CRC32C |
+/// | magic | version | zero | volume | incarnation | at | ended | damaged | CRC32C |
+/// damaged: offset / 8 of each corrupt record (4 each)
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scrub {

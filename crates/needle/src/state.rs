@@ -28,9 +28,10 @@ const LARGE: u8 = 1 << 5;
 ///
 /// ```text
 /// 0       8         10    11      12       16            32      40       48        48 + 16 n
-/// | magic | version | set | count | volume | incarnation | epoch | sealed | members | reason (UTF-8) | CRC32C |
+/// | magic | version | set | count | volume | incarnation | epoch | sealed | members | reason | CRC32C |
 /// set: bit 0 sealed, 1 read-only with a reason, 2 incomplete, 3 filling, 4 compacted, 5 large contents
 /// count: n, the number of members (16 bytes each); sealed: the synced length when sealed, otherwise 0
+/// reason: UTF-8
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {

@@ -1,4 +1,4 @@
-//! What is done when, without a disk.
+//! Tests the scheduling of background jobs, without a disk.
 
 use hay_common::ids::{Epoch, Incarnation};
 use hay_common::model::{SizeClass, VolumeState};
@@ -78,7 +78,7 @@ fn volumes_are_read_through_in_their_turn_and_nothing_waits_for_that() {
     let written = |seconds_ago: u64| VolumeInfo { made_ms: wall_ms - seconds_ago * 1000, ..info(1, 0) };
     assert_eq!(next(&[written(99)], &ledger, NOW), None);
     assert_eq!(next(&[written(100)], &ledger, NOW), Some((1, Chore::Verify)));
-    // What was never read comes before what was read long ago, and what was begun before all.
+    // The order is: an unfinished scrub, a volume never scrubbed, then the one scrubbed longest ago.
     let never = info(3, 0);
     let begun = VolumeInfo { scrubbing: true, ..read(4, 10) };
     let mut all = vec![read(1, 100), read(2, 200), never, begun];
@@ -86,13 +86,13 @@ fn volumes_are_read_through_in_their_turn_and_nothing_waits_for_that() {
         assert_eq!(next(&all, &ledger, NOW), Some((id, Chore::Verify)));
         all.pop();
     }
-    // The clock was set back since.
+    // The clock was set back after the last scrub.
     let later = VolumeInfo { scrubbed_ms: wall_ms + 100_000, ..info(1, 0) };
     assert_eq!(next(&[later], &ledger, NOW), Some((1, Chore::Verify)));
     let empty = VolumeInfo { needles: 0, ..info(1, 0) };
     let filling = VolumeInfo { filling: true, scrubbing: true, ..info(2, 0) };
     assert_eq!(next(&[empty, filling], &ledger, NOW), None);
-    // Others go first; and one whose disk does not answer keeps nobody waiting.
+    // Compaction comes first, and a failed scrub does not block other volumes.
     assert_eq!(next(&[info(1, 0), info(2, 9_000)], &ledger, NOW), Some((2, Chore::Compact)));
     ledger.ended(VolumeId(1), Chore::Verify, Err("no".to_owned().into()), 5, NOW);
     assert_eq!(next(&[info(1, 0), info(2, 0)], &ledger, NOW), Some((2, Chore::Verify)));
@@ -111,7 +111,7 @@ fn what_somebody_asks_for_comes_first_and_in_their_order() {
     for id in [2, 1] {
         assert_eq!(next(&infos, &ledger, NOW), Some(id));
         ledger.begin(VolumeId(id), Chore::Compact);
-        // It is under way already.
+        // The job is already running, so this request is ignored.
         ledger.want(VolumeId(id), Chore::Compact);
         ledger.ended(VolumeId(id), Chore::Compact, Ok("done".to_owned()), 5, NOW);
     }
@@ -147,7 +147,7 @@ fn what_fails_is_tried_again_ever_later_or_when_somebody_asks() {
 #[test]
 fn what_finds_no_room_is_tried_again_each_minute_and_nothing_that_needs_as_much_before() {
     let mut ledger = Ledger::default();
-    // 1,000 bytes are left of the first, and 2,000 of the second.
+    // The first volume has 1,000 live bytes, and the second 2,000.
     let infos = [info(1, 9_000), info(2, 8_000)];
     let smaller = VolumeInfo { size_bytes: 1_500, ..info(3, 600) };
     let mut now = NOW;

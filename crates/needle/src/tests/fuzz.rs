@@ -1,6 +1,6 @@
-//! Whatever bytes come. Each function of the first part takes any bytes for one kind of file, and checks what must hold of what is
-//! made of them. It is given valid files that were damaged from a seed, half of them with sums that are right again, so that
-//! what lies behind the sums is reached too.
+//! Fuzz tests. Each function in the first part takes arbitrary bytes as one kind of file and checks the
+//! invariants of the decoded result. The inputs are valid files with seeded random damage. Half get their
+//! checksums recomputed, to reach the code after the checksum checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::{COOKIE, checkpoint, encode, record, state, superblock};
 use crate::replay::DOUBTS_MAX;
 use crate::*;
 
-/// The longest window that anybody asks for.
+/// The largest window that a scan may request.
 const WINDOW_BYTES_MAX: u64 = record_len(NEEDLE_BYTES_MAX as u32);
 
 fn superblocks(bytes: &[u8]) {
@@ -36,7 +36,7 @@ fn scrubs(bytes: &[u8]) {
 
 fn checkpoints(bytes: &[u8]) {
     let Ok((head, mut index, sections)) = Checkpoint::decode_any(bytes, bytes.len() as u64) else { return };
-    // So much memory a read may take by what it says.
+    // These lengths bound the memory that a read allocates.
     assert!(index.totals().lengths.0.iter().all(|longest| *longest as usize <= 2 * NEEDLE_BYTES_MAX));
     for section in sections {
         let own = &bytes[section.range.start as usize..section.range.end as usize];
@@ -47,7 +47,7 @@ fn checkpoints(bytes: &[u8]) {
     assert_eq!(encode(&head, &index), bytes);
 }
 
-/// Records from any place on, one after the other.
+/// Steps through the bytes as a sequence of records.
 fn records(bytes: &[u8]) {
     let seeds = superblock().seeds();
     let mut at = 0;
@@ -85,8 +85,8 @@ fn is_what_it_says(seeds: Seeds, offset: u64, found: &[u8], header: Header, inta
     assert!(!intact || front.data(found) == Ok(data));
 }
 
-/// A file of records from `from` on, of which `synced` bytes are known to have been on disk: the index is that of the records up
-/// to where the file counts, and nothing is claimed that the file does not hold.
+/// Replays from `from`, with `synced` bytes known to be durable. Checks that the index matches the records
+/// before any torn tail, and that the outcome claims nothing beyond the file.
 fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
     let len = bytes.len() as u64;
     let (mut index, mut told) = (Index::new(), Vec::new());
@@ -97,7 +97,7 @@ fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
         let window = &bytes[range.start as usize..range.end as usize];
         replay.feed_and_tell(window, &mut index, &mut |seen| told.push(seen));
         windows += 1;
-        // A place may be asked for once more, and a long record there takes a longer window each time.
+        // An offset may be requested again: for a re-read, and with a larger window for a long record.
         times = if last == Some(range.start) { times + 1 } else { 1 };
         assert!(last <= Some(range.start) && times <= 4, "it does not get on");
         assert!(windows <= 2 + (len >> 18) + 2 * u64::from(DOUBTS_MAX), "{windows} windows of {len} bytes");
@@ -116,7 +116,7 @@ fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
     for seen in told.iter().filter(|seen| outcome.torn.is_none_or(|torn| seen.offset < torn)) {
         match seen.header {
             Header::Needle(needle) => {
-                // In a journal of tombstones there is no place for one.
+                // The index rejects offsets within the superblock, which occur only in a journal.
                 if seen.offset >= SUPERBLOCK_BYTES as u64 {
                     alive.insert(seen.offset, (seeds.name(needle.key, needle.cookie), needle.length));
                 }
@@ -149,7 +149,7 @@ fn journals(bytes: &[u8]) {
     replays(superblock().seeds().of_journal(), bytes, 0, 0);
 }
 
-/// Makes the sum right that stands at the end of the first `len` bytes.
+/// Recomputes the checksum at the end of the first `len` bytes.
 fn mend(bytes: &mut [u8], len: usize) {
     let len = len.min(bytes.len());
     if let Some(body) = len.checked_sub(4) {
@@ -172,7 +172,7 @@ fn mend_checkpoint(bytes: &mut [u8]) {
     }
 }
 
-/// Makes right all sums of whatever may be a record.
+/// Recomputes the checksums of everything that looks like a record.
 fn mend_records(seeds: Seeds, bytes: &mut [u8], from: usize) {
     let mut at = from;
     while at + HEADER_BYTES <= bytes.len() {
@@ -197,10 +197,10 @@ fn mend_record(seeds: Seeds, bytes: &mut [u8], at: usize) -> usize {
     len
 }
 
-/// Most needles are short; a volume of some long ones is read in several windows.
+/// Most needles are short. The long ones make a replay use several windows.
 const LENGTHS: [usize; 12] = [0, 1, 7, 8, 60, 300, 1000, 3000, 65_536, 65_537, 200_000, 1_000_000];
 
-/// Some batches of needles and tombstones, as the appender writes them; tombstones alone in a journal.
+/// Writes random batches of needles and tombstones as the appender would. A journal gets only tombstones.
 fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
     let is_journal = bytes.is_empty();
     let mut names = vec![(NeedleKey(0), SUPERBLOCK_BYTES as u64)];
@@ -218,7 +218,7 @@ fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
             }
             let kinds = if choices.once_in(60) { LENGTHS.len() as u32 } else { 8 };
             let len = LENGTHS[choices.of(kinds) as usize];
-            // Among them what looks like the beginning of a record, and zeros.
+            // Include zeros and bytes that look like the start of a record.
             let data: Vec<u8> = (0..len).map(|i| [0, b'H', i as u8][i / 16 % 3]).collect();
             let key = NeedleKey(1 + names.len() as u128);
             names.push((key, offset));
@@ -313,7 +313,7 @@ fn whatever_stands_in_a_journal_its_replay_claims_no_more() {
     fuzz(4000, journal, |bytes| mend_records(superblock().seeds().of_journal(), bytes, 0), journals);
 }
 
-/// Up to three: so many every sum of a block finds, wherever they are (CRC32C has a Hamming distance of 4 up to 2^31 bits).
+/// Flips up to three bits, which a CRC32C always detects: its Hamming distance is 4 up to 2^31 bits.
 #[test]
 fn a_few_flipped_bits_never_pass() {
     let start = SUPERBLOCK_BYTES as u64;

@@ -1,4 +1,4 @@
-//! The index against a map that knows all names, at every size and in both forms.
+//! Tests the index against a model that stores full names, at all sizes, both growing and packed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::{decode, encode, superblock};
 use crate::*;
 
 fn name(n: u64) -> NameHash {
-    // Keys as content has them; the hash must spread others, too.
+    // Sequential keys. Real keys are random, but the hash must spread these too.
     superblock()
         .seeds()
         .name(NeedleKey(u128::from(n) << 64 | u128::from(n.wrapping_mul(77))), Cookie(n as u32))
@@ -41,7 +41,7 @@ fn leads_to(index: &Index, n: u64) -> Option<Slot> {
 
 #[test]
 fn everything_is_found_and_little_else_growing_and_packed() {
-    // As full as in a volume of four million needles, where they have been split, are eight of the shards.
+    // Fill eight shards as in a volume of four million needles, so that their lists have been split.
     let all = if cfg!(miri) { 3000 } else { 4_000_000 };
     let of_some = |numbers: Range<u64>| numbers.filter(|n| name(*n).shard < 8).collect::<Vec<_>>();
     let (there, absent) = (of_some(0..all), of_some(all..2 * all));
@@ -55,7 +55,7 @@ fn everything_is_found_and_little_else_growing_and_packed() {
             let length = 40 + (n % 100) as u32;
             assert!(slot.length_max >= length && slot.length_max <= length * 5 / 4 + 1, "{form}: {slot:?}");
         }
-        // One in a thousand at most.
+        // At most one false positive per 1,000 lookups.
         let false_ones = absent.iter().filter(|n| index.candidates(name(**n)).next().is_some()).count();
         assert!(false_ones * 1000 <= absent.len(), "{form}: {false_ones} absent names lead to a record");
         if !cfg!(miri) {
@@ -89,7 +89,7 @@ fn digests_say_whether_two_hold_the_same_whatever_the_order() {
     let one = filled(5000);
     let mut other = Index::new();
     for n in (0..5000).rev() {
-        // Another replica has them elsewhere.
+        // Another replica stores the same needles at other offsets.
         other.insert(name(n), offset(n) + 800, 9);
     }
     assert_eq!((one.digests(), one.digest()), (other.digests(), other.digest()));
@@ -105,7 +105,7 @@ fn two_indexes_say_where_they_differ() {
     let mut other = filled(5000);
     other.remove(name(77), offset(77));
     other.insert(name(9000), offset(9000), 5);
-    // The same needle, said to be longer: that is no place of its own.
+    // The same needle with another length class appears in both lists.
     other.remove(name(5), offset(5));
     other.insert(name(5), offset(5), 4000);
     let all = (0..Index::SHARDS).map(|shard| one.differences(&other, shard));
@@ -152,12 +152,12 @@ fn a_checkpoint_brings_back_what_was_there_when_it_began() {
     let covered = offset(90_000);
     let head = Checkpoint { volume: block.volume, incarnation: block.incarnation, covered, garbage: 7 };
     let bytes = encode(&head, &index);
-    // Nine bytes a needle: with the record at most fifty.
+    // Nine bytes per needle, so at most 50 bytes of overhead together with the record.
     assert!(bytes.len() < 90_000 * 9 + 4096);
     let (back, mut loaded) = decode(&bytes, block.volume, block.incarnation).unwrap();
     assert_eq!((back, loaded.len()), (head, 90_000));
     assert!((0..100_000).all(|n| leads_to(&loaded, n).is_some() == (n < 90_000)));
-    // It goes on from there.
+    // The loaded index accepts more inserts.
     for n in 90_000..100_000 {
         assert!(loaded.insert(name(n), offset(n), 1));
     }
@@ -200,7 +200,8 @@ proptest! {
     }
 }
 
-/// Lists are split all at once, and are emptiest just after that: those of a shard four times on the way.
+/// A shard's lists are split all at once, and are emptiest just afterwards. That happens four times in this
+/// test.
 #[test]
 fn at_every_fill_level_a_needle_takes_less_than_is_promised() {
     /// The allocator adds 8 bytes to each block of 360.

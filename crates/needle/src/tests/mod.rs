@@ -25,7 +25,7 @@ pub(super) fn superblock() -> Superblock {
 const KEY: NeedleKey = NeedleKey(0xa0a1a2a3a4a5a6a7a8a9aaabacadaeaf);
 const COOKIE: Cookie = Cookie(0xcafe_1234);
 
-/// A needle's record as a writer puts it together.
+/// Encodes a needle's record as a writer would.
 pub(super) fn record(seeds: Seeds, offset: u64, header: NeedleHeader, data: &[u8]) -> Vec<u8> {
     let mut out = Header::Needle(header).encode(seeds, offset).to_vec();
     let checksum = u32::from_le_bytes(*out.last_chunk().unwrap());
@@ -40,7 +40,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
 }
 
-// The expected bytes come from another program, written from docs/formats/volume.md.
+// The expected bytes come from an independent implementation of docs/formats/volume.md.
 
 #[test]
 fn the_superblock_has_its_golden_bytes() {
@@ -108,7 +108,7 @@ fn sums_are_those_of_the_data_in_whatever_parts_they_come() {
             parts.encode(9, &mut other);
             assert_eq!((one.len(), parts.total()), (front_len(len as u32) - HEADER_BYTES, sums.total()));
             assert_eq!(one, other);
-            // Taken along to another record.
+            // The plain checksums can be recovered for use in another record.
             let stored = crate::sums::StoredSums::new(9, len as u32, &one).unwrap();
             assert_eq!(stored.plain(len as u32), sums);
         }
@@ -143,7 +143,7 @@ fn checkpoint() -> (Checkpoint, Index) {
     (head, index)
 }
 
-/// The whole file, as it is written by pieces.
+/// Encodes a whole checkpoint, section by section.
 pub(super) fn encode(head: &Checkpoint, index: &Index) -> Vec<u8> {
     let (mut sections, mut counts) = (Vec::new(), Vec::new());
     for shard in 0..Index::SHARDS {
@@ -262,7 +262,7 @@ fn another_version_is_told_from_damage() {
         [(superblock().encode(), 8), (encode(&checkpoint().0, &checkpoint().1), 8), (state().encode(), 8)]
     {
         bytes[at] = 9;
-        // The head of a checkpoint has a sum of its own.
+        // A checkpoint's header has its own checksum.
         let body =
             bytes.len().min(if bytes.starts_with(b"HAYCHKPT") { Checkpoint::HEAD_BYTES } else { usize::MAX })
                 - 4;

@@ -1,4 +1,4 @@
-//! What replay makes of whole, cut, holed and flipped volumes.
+//! Tests replay on volumes that are intact, truncated, partly zeroed or have flipped bits.
 
 use hay_common::ids::{Cookie, NeedleKey};
 use proptest::prelude::*;
@@ -6,12 +6,12 @@ use proptest::prelude::*;
 use super::{record, superblock};
 use crate::*;
 
-/// A volume in memory, written as the appender writes it.
+/// An in-memory volume, laid out as the appender writes it.
 struct Image {
     bytes: Vec<u8>,
-    /// Where each batch begins.
+    /// The offset of each batch.
     batches: Vec<u64>,
-    /// (key, offset, record length) of each needle.
+    /// The key, offset and record length of each needle.
     needles: Vec<(NeedleKey, u64, u64)>,
 }
 
@@ -28,7 +28,7 @@ fn image(batches: &[Vec<usize>], zeros: usize) -> Image {
             let offset = out.bytes.len() as u64;
             let key = NeedleKey(1000 + out.needles.len() as u128);
             let header = NeedleHeader { key, cookie: Cookie(5), codec: 0, length: *length as u32 };
-            // Zeros too, so that holes inside a needle's data mislead nobody.
+            // Include runs of zeros, to check that they are not mistaken for holes.
             let data: Vec<u8> = (0..*length).map(|i| if i % 64 < 40 { 0 } else { i as u8 }).collect();
             let bytes = record(seeds, offset, header, &data);
             out.needles.push((key, offset, bytes.len() as u64));
@@ -48,7 +48,7 @@ fn replay(bytes: &[u8], from: u64, synced: u64) -> (Outcome, Index) {
     (replay.finish(), index)
 }
 
-/// Where the index says that a needle is.
+/// Returns the needle's offset according to the index.
 fn found(index: &Index, key: NeedleKey) -> Option<u64> {
     index.candidates(superblock().seeds().name(key, Cookie(5))).next().map(|slot| slot.offset)
 }
@@ -98,7 +98,7 @@ fn a_cut_at_every_byte_of_the_last_batch_is_a_torn_tail() {
             let (outcome, index) = replay(&bytes, start(), start());
             assert_eq!(outcome.corrupt_count, 0, "cut at {len}");
             let whole = image.needles.iter().filter(|(_, o, n)| o + n <= len).count();
-            // A cut inside the zeros of a padding loses nothing when zeros follow.
+            // Truncating within the padding loses nothing if zeros follow.
             assert!(index.len() == whole || (zeros > 0 && index.len() == whole + 1), "cut at {len}");
             assert!(index.len() >= 2);
             if let Some(torn) = outcome.torn {
@@ -122,14 +122,15 @@ fn holes_in_the_last_batch_cut_what_follows_them() {
 fn damage_below_the_synced_length_is_kept_and_skipped() {
     let whole = image(&[vec![100], vec![100, 100], vec![100]], 512);
     for (n, (key, offset, len)) in whole.needles.iter().take(3).enumerate() {
-        // The header: the needle is lost, those around it are not.
+        // A corrupt header loses this needle but not its neighbours.
         let mut bytes = whole.bytes.clone();
         bytes[*offset as usize + 9] ^= 4;
         let (outcome, index) = replay(&bytes, start(), start());
         assert_eq!((outcome.torn, outcome.corrupt_count, index.len()), (None, 1, 3), "needle {n}");
         assert_eq!(outcome.corrupt[0].range, *offset..offset + len);
         assert!(outcome.lost, "nobody knows whose it was");
-        // The data: it stays in the index, so that a read says "corrupt" and not "absent".
+        // With corrupt data the needle stays in the index, so that a read reports "corrupt" instead of
+        // "absent".
         let mut bytes = whole.bytes.clone();
         bytes[*offset as usize + 40] ^= 4;
         let (outcome, index) = replay(&bytes, start(), start());
@@ -148,7 +149,7 @@ fn a_known_synced_length_makes_the_last_batch_corruption_too() {
     assert_eq!(replay(&bytes, start(), start()).0.torn, Some(whole.needles[1].1));
     let (outcome, _) = replay(&bytes, start(), end);
     assert_eq!((outcome.torn, outcome.corrupt_count), (None, 1));
-    // Zeros, or nothing at all, below the synced length are corruption as well.
+    // Zeros or a missing tail below the synced length are corruption too.
     let mut zeroed = whole.bytes.clone();
     zeroed[whole.batches[1] as usize..].fill(0);
     for bytes in [&zeroed[..], &whole.bytes[..whole.batches[1] as usize]] {
@@ -168,7 +169,7 @@ fn what_a_later_program_has_written_last_is_no_torn_write() {
     let whole = image(&[vec![100], vec![100, 100]], 512);
     let (_, at, _) = whole.needles[1];
     let head = at as usize..at as usize + HEADER_BYTES - 4;
-    // Another version; a kind that is kept; a longer needle than there can be.
+    // An unknown version, a reserved kind and an impossible length.
     for (byte, value) in [(1, 3), (2, 4), (27, 9)] {
         let mut bytes = whole.bytes.clone();
         bytes[head.start + byte] = value;
@@ -183,7 +184,7 @@ fn what_a_later_program_has_written_last_is_no_torn_write() {
 
 #[test]
 fn content_that_looks_like_records_misleads_no_search() {
-    // Data made of records of the same volume number, of an incarnation that the writer guessed.
+    // The data consists of forged records with the right volume id and a guessed incarnation.
     let seeds = superblock().seeds();
     let guessed =
         Seeds::new(superblock().volume, hay_common::ids::Incarnation::from_slice(&[0; 16]).unwrap());
@@ -205,7 +206,8 @@ fn content_that_looks_like_records_misleads_no_search() {
     assert_eq!((outcome.torn, index.len()), (Some(at), 0));
 }
 
-/// Every bit of a small volume: a flip is torn tail or corruption or in the superblock, never silence.
+/// Flips every bit after the superblock of a small volume. Each flip must be reported as a torn tail or as
+/// corruption.
 #[test]
 fn every_flipped_bit_shows() {
     let whole = image(&[vec![3, 17], vec![40]], 64);
@@ -226,8 +228,8 @@ fn every_flipped_bit_shows() {
 }
 
 proptest! {
-    /// Whatever is overwritten: what lay before the damage is there, nothing is there that was not written, and what
-    /// was synced is never taken for a torn tail.
+    /// After any overwrite, the needles before the damage are indexed, no needle is invented, and synced data
+    /// is never taken for a torn tail.
     #[test]
     fn any_damage_is_judged(
         batches in prop::collection::vec(prop::collection::vec(0usize..3000, 1..6), 1..8),
@@ -272,7 +274,7 @@ proptest! {
         }
     }
 
-    /// Foreign bytes decode to an error or a value, and never panic.
+    /// Arbitrary bytes decode to an error or a value, and never cause a panic.
     #[test]
     fn parsers_take_anything(bytes in prop::collection::vec(any::<u8>(), 0..300), offset in 0u64..1 << 35) {
         let block = superblock();
@@ -307,7 +309,7 @@ fn a_tombstone_takes_out_the_needle_that_it_names_and_no_other() {
 fn every_whole_header_is_told_whatever_becomes_of_it() {
     let image = image(&[vec![100, 100], vec![100, 100]], 64);
     let mut bytes = image.bytes.clone();
-    // The data of one that counts, and the header of one in the last batch, behind which all is torn.
+    // Corrupt the data of a synced needle, and a header in the last batch, which starts the torn tail.
     bytes[image.needles[1].1 as usize + 50] ^= 1;
     bytes[image.needles[2].1 as usize + 9] ^= 1;
     let (mut told, mut index) = (Vec::new(), Index::new());
@@ -328,7 +330,7 @@ fn every_whole_header_is_told_whatever_becomes_of_it() {
     assert_eq!(replay.finish().torn, Some(needle(2)));
 }
 
-/// A medium may give other bytes once: whichever window that is, the same comes of it as if nothing had been.
+/// A transient bad read of any one window does not change the outcome.
 #[test]
 fn what_is_read_wrongly_once_changes_nothing() {
     let images =

@@ -1,4 +1,4 @@
-//! An index whose needles stand in rows says what one in memory says.
+//! Tests that an on-disk index gives the same results as an in-memory one.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::{Change, Changes, Checkpoint, CheckpointError, Index, NameHash, RowKe
 
 const VOLUME: VolumeId = VolumeId(7);
 
-/// Few names, so that several needles have one.
+/// Uses few distinct names, so that several needles share one.
 fn name(n: u64) -> NameHash {
     NameHash::new(VOLUME, NeedleKey(u128::from(n) % 200), Cookie(1))
 }
@@ -27,7 +27,7 @@ fn changes_and_rows_say_together_what_an_index_in_memory_says() {
         assert!(index.insert(name(n), offset(n), length) && changes.insert(name(n), offset(n), length));
         assert!(!changes.insert(name(n), offset(n), length));
         if n % 3 == 0 {
-            // Old and new ones, and some that are gone.
+            // Remove old and new needles, and some that were already removed.
             let gone = n * 31 % (n + 1);
             let row = rows.get(&keys.of(name(gone))).cloned().unwrap_or_default();
             let removed = index.remove(name(gone), offset(gone));
@@ -47,7 +47,7 @@ fn changes_and_rows_say_together_what_an_index_in_memory_says() {
         assert!(changes.candidates(name(n / 2), &row).eq(index.candidates(name(n / 2))), "{n}");
         assert_eq!(changes.totals(), index.totals());
     }
-    // All of it once more in memory, as rows and changes are.
+    // The rows and changes together list the same offsets as the in-memory index.
     let mut places = Vec::new();
     for (key, row) in &rows {
         changes.each_place_of(RowKeys::name(key).unwrap(), row, &mut |place| places.push(place));
@@ -59,7 +59,7 @@ fn changes_and_rows_say_together_what_an_index_in_memory_says() {
     wanted.sort_unstable();
     assert_eq!(places, wanted);
 
-    // An index becomes rows, and rows an index.
+    // Convert the index to rows and back.
     let mut taken = Changes::new(index.totals().clone());
     (0..Index::SHARDS).for_each(|shard| taken.take_over(&index, shard));
     rows.clear();

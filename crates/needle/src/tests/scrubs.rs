@@ -1,4 +1,4 @@
-//! Parts of a file that must be whole, and what is written down of them.
+//! Tests the verification of file ranges, and the scrub file.
 
 use hay_common::ids::{Cookie, Incarnation, VolumeId};
 
@@ -60,21 +60,21 @@ fn what_is_found_takes_the_place_of_what_was_known_there_and_only_there() {
     assert_eq!(Scrub::decode(&scrub.encode(), volume, incarnation), Ok(scrub));
 }
 
-/// Records in a row from the first place on, and where each begins.
+/// Returns consecutive records starting after the superblock, and their offsets.
 fn records(lengths: &[usize]) -> (Vec<u8>, Vec<u64>) {
     let (mut bytes, mut places) = (Vec::new(), Vec::new());
     for length in lengths {
         let offset = (SUPERBLOCK_BYTES + bytes.len()) as u64;
         places.push(offset);
         let header = NeedleHeader { key: KEY, cookie: Cookie(5), codec: 0, length: *length as u32 };
-        // Zeros and repetitions, so that nothing inside looks like an end.
+        // Include runs of zeros, which must not be mistaken for the end of the records.
         let data: Vec<u8> = (0..*length).map(|i| if i % 64 < 40 { 0 } else { i as u8 }).collect();
         bytes.extend(record(superblock().seeds(), offset, header, &data));
     }
     (bytes, places)
 }
 
-/// The flaws that windows of this many bytes show.
+/// Verifies the bytes in windows of this size and returns the flaws.
 fn flaws(bytes: &[u8], window: usize) -> Vec<Flaw> {
     let (seeds, mut found, mut at, mut wanted) = (superblock().seeds(), Vec::new(), 0, window);
     while at < bytes.len() {
@@ -103,7 +103,7 @@ fn a_flipped_bit_flaws_the_record_that_it_is_in_whatever_the_window() {
             assert!(!found.is_empty(), "bit {bit} is not seen");
             assert_eq!(found[0].range.start, places[record], "bit {bit}");
             assert_eq!(found[0].needle.is_none(), is_in_header, "bit {bit}");
-            // What is behind it is whole.
+            // The following records are intact.
             let end = places.get(record + 1).copied().unwrap_or((SUPERBLOCK_BYTES + bytes.len()) as u64);
             assert_eq!(found.last().unwrap().range.end, end, "bit {bit}");
             assert!(found.windows(2).all(|two| two[0].range.end == two[1].range.start));

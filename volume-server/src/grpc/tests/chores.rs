@@ -1,4 +1,4 @@
-//! Background work that is asked for over the service.
+//! Tests requesting background jobs through the service.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ impl Served {
         reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
     }
 
-    /// How it ends; asked again and again.
+    /// Polls until the job ends.
     async fn end_of(&self, volume: u32, kind: v1::ChoreKind) -> v1::ChoreReply {
         loop {
             let reply = self.chore(volume, kind, true).await.unwrap();
@@ -33,7 +33,7 @@ async fn a_volume_is_verified_when_somebody_asks_and_what_came_of_it_is_told() {
     let served = served().await;
     served.append(&served.lease, vec![item(SMALL, 1, data(1, 900))]).await.unwrap();
     let kind = v1::ChoreKind::Verify;
-    // Empty: it is never due by itself.
+    // This volume is empty, so it is never scrubbed automatically.
     let before = served.chore(LARGE.0, kind, true).await.unwrap();
     assert_eq!((before.state(), before.ended_ms), (v1::ChoreState::Unspecified, 0), "looking begins nothing");
     let begun = served.chore(SMALL.0, kind, false).await.unwrap();

@@ -1,4 +1,4 @@
-//! Needles that the filer wants to be gone.
+//! Tests the filer's delete requests.
 
 use super::*;
 
@@ -32,7 +32,7 @@ async fn what_is_deleted_is_gone_whether_it_was_there_or_not() {
     assert_eq!(delete(&served, VolumeId(99), &[1, 2]).await, [absent; 2], "a volume that should be here");
 }
 
-/// A replica that may have been left behind can't say that a needle is nowhere on it, and must not: it would come back.
+/// A possibly stale replica must not report a needle as deleted, because the needle could be copied back in.
 #[tokio::test]
 async fn a_replica_that_no_master_has_confirmed_deletes_nothing() {
     let served = served().await;
@@ -47,7 +47,7 @@ async fn a_replica_that_no_master_has_confirmed_deletes_nothing() {
     assert_eq!(delete(&served, shared, &[1]).await, [Some(ErrorCode::Unavailable)]);
 }
 
-/// By it the filer tells what nobody can name any more.
+/// The filer uses these times to detect orphans.
 #[tokio::test]
 async fn a_listing_says_how_old_needles_are() {
     let served = served().await;
@@ -61,7 +61,7 @@ async fn a_listing_says_how_old_needles_are() {
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
     let as_filer = direct_volume(served.core.clone(), guard, filer);
-    // While it takes writes, only to whoever takes it as it stands.
+    // A writable volume can be listed only with `as_it_stands`.
     let ask = v1::ListNeedlesRequest { volume: SMALL.0, limit: 9, ..Default::default() };
     assert!(as_filer.list_needles(Request::new(ask)).await.is_err());
     let ask = v1::ListNeedlesRequest { as_it_stands: true, ..ask };
@@ -83,7 +83,7 @@ async fn a_listing_says_how_old_needles_are() {
     );
 }
 
-/// One damaged record keeps no other needle from being deleted.
+/// One corrupt record does not prevent the deletion of other needles.
 #[tokio::test]
 async fn a_damaged_record_is_in_nobody_elses_way() {
     let served = served().await;
@@ -93,7 +93,7 @@ async fn a_damaged_record_is_in_nobody_elses_way() {
     let mut bytes = std::fs::read(&path).unwrap();
     let third = data(3, 5000);
     let at = bytes.windows(5000).position(|window| window == third).unwrap();
-    // Its header stands before the data.
+    // Corrupt the header, which precedes the data.
     bytes[at - 28..at].fill(0xff);
     std::fs::write(&path, bytes).unwrap();
     let answers = delete(&served, LARGE, &[1, 2, 3, 4, 5, 6, 7, 8]).await;

@@ -1,4 +1,4 @@
-//! What a master hears, and what comes of what it says.
+//! Tests the reports that a master receives and the effects of its commands.
 
 use futures::FutureExt;
 use hay_common::model::{VolumeState, volumes_digest};
@@ -18,7 +18,7 @@ fn create(volume: VolumeId, class: v1::SizeClass) -> Command {
     })
 }
 
-/// The next report that names that volume.
+/// Waits for the next report that includes this volume.
 async fn about(session: &mut Session, volume: VolumeId) -> v1::VolumeReport {
     loop {
         if let Some(report) = session.change().await.volumes.into_iter().find(|v| v.id == volume.0) {
@@ -45,7 +45,7 @@ async fn a_master_creates_and_seals_and_hears_of_it() {
     let report = about(&mut session, SMALL).await;
     assert_eq!((report.epoch, report.state), (3, v1::VolumeState::Writable as i32));
     assert_eq!(core.ready(), Ok(()));
-    // Said again: reported again.
+    // A repeated command causes another report.
     session.say(create(SMALL, v1::SizeClass::Small)).await;
     about(&mut session, SMALL).await;
     session.say(create(LARGE, v1::SizeClass::Large)).await;
@@ -66,7 +66,7 @@ async fn a_master_creates_and_seals_and_hears_of_it() {
     assert_eq!(full.digest, volumes_digest(known));
     assert!(full.sequence > first.sequence);
 
-    // The master goes; the server comes again, with everything.
+    // The master fails. The server reconnects and sends a full report.
     session.fail().await;
     let mut session = sessions.recv().await.unwrap();
     let again = session.report().await;
@@ -181,7 +181,7 @@ async fn a_disk_that_is_slow_holds_up_no_report() {
     }
     disk.hold(Call::Publish, "7.state");
     session.say(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
-    // Said again while it is under way.
+    // Repeat the command while it is running.
     for epoch in [4, 4, 4] {
         session.say(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch })).await;
     }
@@ -196,7 +196,7 @@ async fn a_disk_that_is_slow_holds_up_no_report() {
     disk.let_go();
     let sealed = about(&mut session, SMALL).await;
     assert_eq!((sealed.epoch, sealed.state), (4, v1::VolumeState::Sealed as i32));
-    // One after the other, none forgotten.
+    // Commands run in order, and none is lost.
     loop {
         let sealed = about(&mut session, LARGE).await;
         if sealed.state == v1::VolumeState::Sealed as i32 {
@@ -207,7 +207,7 @@ async fn a_disk_that_is_slow_holds_up_no_report() {
     core.shutdown().await;
 }
 
-/// What the map says of a volume that was sealed while the server was away.
+/// A confirmation for a volume that was sealed while the server was down.
 fn sealed(volume: VolumeId, epoch: u64) -> Command {
     let confirmed = v1::ConfirmedVolume {
         volume: volume.0,
@@ -252,7 +252,7 @@ async fn a_master_that_does_not_answer_is_left_soon() {
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.report().await;
-    // Paused, or cut off: it takes reports, and nothing comes back.
+    // Act like a paused or partitioned master: receive reports but never answer.
     let mut unanswered = 0;
     while session.reports.next().await.is_some() {
         unanswered += 1;
@@ -262,7 +262,7 @@ async fn a_master_that_does_not_answer_is_left_soon() {
     core.shutdown().await;
 }
 
-/// What the map says of a volume that this server has a whole replica of.
+/// A confirmation that this server is a full member of the volume.
 fn whole(volume: VolumeId) -> Command {
     let confirmed = v1::ConfirmedVolume {
         volume: volume.0,
@@ -273,8 +273,8 @@ fn whole(volume: VolumeId) -> Command {
     Command::Confirm(v1::ConfirmVolumes { volumes: vec![confirmed] })
 }
 
-/// Two processes with one id: the masters have taken the other one. It is a member of the volumes, not this one, whose
-/// needles would be on no server that the map names.
+/// Two processes share an id, and the masters accepted the other one. Needles stored here would be on no
+/// server in the volume map.
 #[tokio::test]
 async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing_absent() {
     let dir = tempfile::tempdir().unwrap();
@@ -308,7 +308,7 @@ async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing
     assert!(may(SMALL) && may(LARGE));
     assert_eq!(append(1).await, [Ok(())]);
 
-    // A master that does not lead, or can't make out who this is, says nothing of the volumes.
+    // A rejection by a follower, or for a bad credential, does not affect the volumes.
     for passing in [ErrorCode::NotLeader, ErrorCode::CredentialRefused] {
         session.refuse(passing).await;
         session = sessions.recv().await.unwrap();
@@ -323,7 +323,7 @@ async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing
     assert_eq!(append(2).await, [Err(crate::store::AppendError::Unconfirmed(LARGE))]);
     core.store().read(LARGE, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
 
-    // The other one is gone, and this one is taken again.
+    // The other process is gone, and the masters accept this one again.
     session.report().await;
     while core.ready().is_err() {
         session.report().await;

@@ -1,4 +1,4 @@
-//! The master's end of a heartbeat, in the hands of a test.
+//! A mock master whose heartbeat streams the test controls.
 
 use std::sync::Arc;
 
@@ -12,23 +12,23 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// One heartbeat stream, as the master sees it.
+/// The master's end of one heartbeat stream.
 pub(crate) struct Session {
     pub reports: Streaming<v1::HeartbeatReport>,
     commands: mpsc::Sender<Result<v1::HeartbeatCommand, Status>>,
 }
 
 impl Session {
-    /// The next report, which is acknowledged.
+    /// Receives and acknowledges the next report.
     pub async fn report(&mut self) -> v1::HeartbeatReport {
         let report = self.reports.next().await.unwrap().unwrap();
         let heard = Command::Acknowledge(v1::Acknowledge { sequence: report.sequence, ..Default::default() });
-        // A server that has so much to read hears from its master anyway.
+        // If the channel is full, the server already has messages from its master.
         let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(heard) }));
         report
     }
 
-    /// The next report that names volumes.
+    /// Receives the next report that is full or lists volumes.
     pub async fn change(&mut self) -> v1::HeartbeatReport {
         loop {
             let report = self.report().await;
@@ -42,7 +42,7 @@ impl Session {
         self.commands.send(Ok(v1::HeartbeatCommand { command: Some(command) })).await.unwrap();
     }
 
-    /// What a message looks like that has a command of a later version.
+    /// Sends a message as it decodes when its command is from a newer version.
     pub async fn say_something_new(&self) {
         self.commands.send(Ok(v1::HeartbeatCommand { command: None })).await.unwrap();
     }
@@ -58,23 +58,23 @@ impl Session {
 
 pub(crate) struct TestMaster {
     sessions: Mutex<Option<mpsc::Sender<Session>>>,
-    /// Brings down whoever calls.
+    /// Heartbeat calls panic.
     is_faulty: bool,
 }
 
 impl TestMaster {
-    /// Takes reports and says nothing.
+    /// A master that accepts reports and never answers.
     pub fn silent() -> Arc<Self> {
         Arc::new(Self { sessions: Mutex::new(None), is_faulty: false })
     }
 
-    /// Hands each stream to the test.
+    /// A master that hands each stream to the test.
     pub fn played() -> (Arc<Self>, mpsc::Receiver<Session>) {
         let (sender, sessions) = mpsc::channel(8);
         (Arc::new(Self { sessions: Mutex::new(Some(sender)), is_faulty: false }), sessions)
     }
 
-    /// A fault of the program in whatever task calls it.
+    /// A master that panics in the calling task.
     pub fn faulty() -> Arc<Self> {
         Arc::new(Self { sessions: Mutex::new(None), is_faulty: true })
     }

@@ -1,4 +1,4 @@
-//! The service through its wrapper, and a master that a test plays.
+//! Tests the volume service through its access-checking wrapper, with a mock master.
 
 mod chores;
 mod deletes;
@@ -83,7 +83,7 @@ async fn served() -> Served {
     let token = LeaseToken {
         cluster: key().cluster(),
         volumes: vec![(SMALL, EPOCH), (LARGE, EPOCH)],
-        // Long past: leases are no fences.
+        // Long expired. Fencing relies on epochs, not on lease expiry.
         expires_ms: 1,
     };
     Served { _dir: dir, core, volume, lease: token.sign(&key()) }
@@ -248,7 +248,7 @@ async fn a_stream_stores_only_what_came_whole() {
     assert_eq!(served.stream(stream(1, &parts, Some(good))).await, Err(ErrorCode::NeedleExists));
     served.stream(vec![Part::Head(served.head(2, 0)), end(0, b"")]).await.unwrap();
     assert_eq!(served.read(read_item(LARGE, 2, 0, 0)).await.unwrap().concat(), b"");
-    // All budget is given back.
+    // The whole budget has been released.
     assert_eq!(served.core.append_budget.available_permits(), crate::limits::APPEND_STREAMS_BYTES_MAX);
 }
 
@@ -289,7 +289,7 @@ async fn streams_read_ranges_whether_the_budget_is_there_or_not() {
         }
         drop(taken);
     }
-    // A damaged part is never sent, by either way; the others are.
+    // A corrupt part is never sent, with or without a budget. The other parts are readable.
     let path = served._dir.path().join("00000008.vol");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4 << 20] ^= 1;
@@ -328,7 +328,7 @@ async fn a_message_full_of_data_is_read_and_one_byte_more_refused() {
     assert!(whole.data == data(1, max));
     let over = read(vec![read_item(LARGE, 2, 0, 0)]).await.remove(0);
     assert_eq!(code(&over.failure), Some(ErrorCode::TooLarge));
-    // What does not fit fails alone; what fits after it is there.
+    // Only the item that does not fit in the reply fails.
     let both = read(vec![read_item(LARGE, 2, 1, 0), read_item(LARGE, 1, 0, 10)]).await;
     assert_eq!((code(&both[0].failure), both[0].data.len()), (None, max));
     assert_eq!(code(&both[1].failure), Some(ErrorCode::TooLarge));
@@ -343,7 +343,7 @@ async fn batched_reads_wait_for_their_budget_and_give_it_back() {
     let taken = budget.try_acquire_many(max as u32 - 150_000).unwrap();
     let items = vec![read_item(LARGE, 1, 5, 500), read_item(LARGE, 1, 5, 500)];
     let read = |items| served.volume.read_batch(Request::new(v1::ReadBatchRequest { items }));
-    // A slice costs the block that it is in, not its needle.
+    // A range is charged for the block that contains it, not for the whole needle.
     let reply = read(items.clone()).await.unwrap().into_inner();
     assert!(reply.results.iter().all(|r| r.data == data(1, 1 << 20).slice(5..505)));
     let more = [items, vec![read_item(LARGE, 1, 0, 1)]].concat();

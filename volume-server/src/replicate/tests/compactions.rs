@@ -1,4 +1,4 @@
-//! Compaction where other replicas help, and where others want the disk meanwhile.
+//! Tests compaction with needles fetched from other replicas, and under concurrent load.
 
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::{Chore, ChoreState, ChoreStatus};
 
 const SEALED: Epoch = Epoch(2);
 
-/// Compacts the volume, and waits for what comes of it.
+/// Compacts the volume and waits for the result.
 async fn compacted(core: &VolumeServer) -> ChoreStatus {
     core.chores().compact(VOLUME).unwrap();
     loop {
@@ -24,7 +24,7 @@ async fn compacted(core: &VolumeServer) -> ChoreStatus {
     }
 }
 
-/// A bit flips on a server's disk, so many bytes from where a needle's data begin.
+/// Flips a bit on a server's disk, `from` bytes from the start of a needle's data.
 fn spoil(world: &World, n: usize, needle: u128, len: usize, from: i64) {
     let path = world.servers[n].dir.path().join("00000007.vol");
     let (bytes, wanted) = (std::fs::read(&path).unwrap(), data(needle, len));
@@ -49,7 +49,7 @@ async fn what_is_damaged_comes_from_another_replica_by_its_name_or_by_theirs() {
         world.confirm(n, SEALED, VolumeState::Sealed, Part::Whole).await;
     }
     let core = world.core(0);
-    // Of the first the data, of the second the header: who can't be read there is not known here.
+    // Corrupt the data of one needle and the header of another, whose name is then unknown locally.
     spoil(&world, 0, 5, LEN, 700);
     spoil(&world, 0, 9, LEN, -36);
     let other = world.core(1);
@@ -69,11 +69,11 @@ async fn what_is_damaged_comes_from_another_replica_by_its_name_or_by_theirs() {
     assert_eq!(core.store().infos()[0].needles, 20);
 }
 
-/// What this server wrote down of its volume's members is from before that.
+/// The local state file lists the members from before that copy was made.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_damaged_comes_from_a_copy_that_was_made_later() {
     const LEN: usize = 3000;
-    // In the place of another one, and beside the only one.
+    // The new copy either replaces a member or joins the only one.
     for holders in [2, 1] {
         let mut world = World::spread(3, holders, SizeClass::Small).await;
         for needle in 0..5 {
@@ -91,7 +91,7 @@ async fn what_is_damaged_comes_from_a_copy_that_was_made_later() {
             Confirmation { volume: VOLUME, epoch, state: VolumeState::Sealed, part: Part::Whole, members }
         };
         world.core(0).replication.hear(&said(repair, &[0, 2]));
-        // It comes late, and changes nothing.
+        // A late confirmation from an older epoch has no effect.
         world.core(0).replication.hear(&said(SEALED, &[0, 1]));
         spoil(&world, 0, 3, LEN, 700);
         let done = compacted(&world.core(0)).await;
@@ -111,7 +111,7 @@ async fn a_volume_that_is_no_more_goes_when_compaction_has_left_nothing_of_it() 
     let deleted = tokio::task::spawn_blocking(move || own.store().delete(VOLUME, all)).await.unwrap();
     assert_eq!(deleted.unwrap(), 5);
     world.seal(0, SEALED).await;
-    // Said once, while there is still something in its file.
+    // The masters report this only once, while the file still has records.
     world.confirm(0, Epoch(0), VolumeState::Sealed, Part::Gone).await;
     assert!(core.store().state(VOLUME).is_some());
     core.chores().compact(VOLUME).unwrap();
@@ -122,7 +122,7 @@ async fn a_volume_that_is_no_more_goes_when_compaction_has_left_nothing_of_it() 
     assert_eq!(core.store().state(VOLUME), None);
 }
 
-/// What a load saw.
+/// The measurements of a load run.
 #[derive(Default)]
 struct Seen {
     reads: Vec<Duration>,
@@ -130,7 +130,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Within which time 99 % of the reads were done.
+    /// Prints the measurements and returns the 99th percentile read latency.
     fn told(mut self, when: &str) -> Duration {
         self.reads.sort_unstable();
         let at = |percent| self.reads[(self.reads.len() - 1) * percent / 100];
@@ -150,7 +150,7 @@ const OTHER: VolumeId = VolumeId(8);
 
 async fn read(core: Arc<VolumeServer>, clock: SharedClock, needles: u64, first: u64) -> Seen {
     let mut seen = Seen::default();
-    // As if by chance, and the same each time.
+    // A deterministic pseudo-random order.
     for step in 0..1000 {
         let needle = (first + step * 7919) % (needles / 2) * 2 + 1;
         let began = clock.monotonic();
@@ -169,8 +169,8 @@ async fn write(core: Arc<VolumeServer>, first: u64) -> Seen {
     Seen { reads: Vec::new(), writes: 100 }
 }
 
-/// Four who read, and two who write, until `is_over`. What they saw of needles that the page cache had been told to forget, and of the
-/// same once more.
+/// Runs four readers and two writers until `is_over`. Returns the measurements with a cold page cache, and
+/// for the same reads repeated with a warm one.
 async fn load(world: &World, needles: u64, written: &mut u64, is_over: impl Fn() -> bool) -> [Seen; 2] {
     let (core, clock) = (world.core(0), SystemClock::shared());
     let mut both = [Seen::default(), Seen::default()];
@@ -198,7 +198,8 @@ async fn load(world: &World, needles: u64, written: &mut u64, is_over: impl Fn()
     both
 }
 
-/// `HAY_SOAK=1`: of 2 GiB. Only then is it judged how long reads take: otherwise the machine has other things to do.
+/// With `HAY_SOAK=1` the volume has 2 GiB. Only then is read latency asserted, because the machine is
+/// otherwise busy with other work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_and_writers_go_on_while_a_full_volume_is_compacted() {
     const LEN: usize = 32 << 10;
@@ -218,7 +219,7 @@ async fn readers_and_writers_go_on_while_a_full_volume_is_compacted() {
         assert!(core.store().append(VOLUME, many).await.iter().all(Result::is_ok));
     }
     world.seal(0, SEALED).await;
-    // Every other one.
+    // Delete every second needle.
     let own = core.clone();
     let even = (0..needles).step_by(2).map(|key| (NeedleKey(key.into()), COOKIE)).collect();
     let deleted = tokio::task::spawn_blocking(move || own.store().delete(VOLUME, even)).await.unwrap();
@@ -237,7 +238,7 @@ async fn readers_and_writers_go_on_while_a_full_volume_is_compacted() {
     assert_eq!(status.state, ChoreState::Done, "{status:?}");
     let info = core.store().infos().remove(0);
     assert_eq!((info.id, info.needles, info.garbage_bytes), (VOLUME, needles / 2, 0));
-    // However fast the machine is, it can't have been sooner: all was read, at the rate that it has.
+    // The rate limit gives a lower bound on any machine, because the whole volume was read.
     let throttled = Duration::from_secs_f64(bytes as f64 / crate::limits::CHORE_BYTES_PER_S as f64);
     assert!(took >= throttled, "it did not keep to its rate");
     for ((from, alone), beside) in ["the disk", "the page cache"].into_iter().zip(alone).zip(beside) {

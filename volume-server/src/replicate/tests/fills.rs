@@ -1,4 +1,4 @@
-//! Volumes copied to other servers, and completed where they are.
+//! Tests copying volumes to other servers and completing them in place.
 
 use hay_client::volume::NeedleRange;
 use hay_common::limits::LIST_NEEDLES_PAGE_MAX;
@@ -19,7 +19,7 @@ impl World {
         Fill { volume: VOLUME, epoch, class: self.class, sources, members, size_bytes: 0, mixed: false }
     }
 
-    /// Fills a server, and waits until it says how it went.
+    /// Runs a fill on server `n` and waits for its result.
     async fn fill(&self, n: usize, sources: &[usize], members: &[usize]) -> Result<(), String> {
         self.fill_in(REPAIR, n, sources, members).await
     }
@@ -39,7 +39,7 @@ impl World {
         Ok(())
     }
 
-    /// The same whatever comes of it; gives what the server says of the volume then.
+    /// Runs a fill that may fail, and returns the volume's status afterwards.
     async fn try_to_fill(&self, epoch: Epoch, n: usize, sources: &[usize], members: &[usize]) -> VolumeInfo {
         self.fill_with(n, self.fill_of(epoch, sources, members)).await
     }
@@ -63,7 +63,7 @@ impl World {
         infos.into_iter().find(|info| info.id == VOLUME).unwrap()
     }
 
-    /// Damages a needle on a server's disk. Found at the start, because no checkpoint covers it.
+    /// Corrupts a needle on a server's disk and deletes the checkpoint, so that startup finds the corruption.
     pub(super) async fn damage(&mut self, n: usize, needle: u128, len: usize) {
         self.halt(n).await;
         let path = self.servers[n].dir.path().join("00000007.vol");
@@ -77,7 +77,8 @@ impl World {
         assert!(self.info(n).read_only.is_some());
     }
 
-    /// Damages all needles on a server's disk. Not found before they are read: its checkpoint covers them.
+    /// Corrupts all needles on a server's disk. The checkpoint covers them, so only a read finds the
+    /// corruption.
     async fn spoil(&mut self, n: usize) {
         let end = self.info(n).size_bytes as usize;
         self.halt(n).await;
@@ -107,7 +108,7 @@ impl World {
         world
     }
 
-    /// Three servers, of which two have so many small needles in a sealed volume.
+    /// Three servers, two of which hold a sealed volume with `count` small needles.
     async fn with_many(count: u128) -> Self {
         let world = Self::spread(3, 2, SizeClass::Small).await;
         let new = |needle| NewNeedle::new(FIRST, NeedleKey(needle), COOKIE, 0, vec![data(needle, 4)], None);
@@ -125,7 +126,7 @@ impl World {
         world
     }
 
-    /// Changes a file of a server that is halted for it.
+    /// Stops a server, edits one of its files and starts it again.
     pub(super) async fn edit(&mut self, n: usize, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
         self.halt(n).await;
         let path = self.servers[n].dir.path().join(name);
@@ -144,7 +145,7 @@ impl World {
         true
     }
 
-    /// Sources answer only what a master has confirmed.
+    /// Confirms the sources, which otherwise refuse to list their needles.
     pub(super) async fn confirm_sources(&self, sources: &[usize]) {
         for n in sources {
             while self.core(*n).ready().is_err() {
@@ -174,7 +175,7 @@ async fn a_new_server_gets_every_needle() {
         }
         let info = world.core(2).store().infos().remove(0);
         assert_eq!((info.needles, info.epoch, info.state), (needles as u64, REPAIR, VolumeState::Sealed));
-        // Said again when it is done: it stays what it is, whether its source is still there or not.
+        // Repeating a finished fill changes nothing, even if its source is gone.
         let incarnation = world.core(2).store().state(VOLUME).unwrap();
         world.stop(0);
         world.fill(2, &[0], &[0, 2]).await.unwrap();
@@ -189,7 +190,7 @@ async fn a_replica_that_lacks_needles_is_completed_in_its_place() {
     for needle in 0..300 {
         world.append(needle, 500).await.unwrap();
     }
-    // Server 1 loses all it has, its name apart; server 0 gets extras that were never acknowledged.
+    // Server 1 loses everything except its id. Server 0 gets an extra needle that was never acknowledged.
     world.links.set(0, 1, Fate::Cut);
     assert!(world.append(1000, 10).await.is_err());
     world.links.heal();
@@ -204,7 +205,7 @@ async fn a_replica_that_lacks_needles_is_completed_in_its_place() {
     world.start(1).await;
     world.seal(0, SEALED).await;
 
-    // The source is not confirmed: it may have been left behind itself.
+    // An unconfirmed source may be stale itself.
     world.kill_and_start(0).await;
     let why = world.fill(1, &[0], &[0, 1]).await.unwrap_err();
     assert!(why.contains("not a sealed and confirmed replica"), "{why}");
@@ -212,7 +213,7 @@ async fn a_replica_that_lacks_needles_is_completed_in_its_place() {
     world.links.set(1, 0, Fate::Cut);
     world.fill(1, &[0], &[0, 1]).await.unwrap_err();
     world.links.heal();
-    // Killed in the middle: what it has then vouches for nothing.
+    // After a kill in the middle of the fill, the partial copy is not authoritative.
     world.kill_and_start(1).await;
     let state = world.core(1).store().state(VOLUME).unwrap();
     assert!(state.filling && state.sealed.is_none());
@@ -220,7 +221,7 @@ async fn a_replica_that_lacks_needles_is_completed_in_its_place() {
     let absent = NeedleRange { volume: VOLUME, key: NeedleKey(7), cookie: COOKIE, offset: 0, length: 500 };
     let failure = world.client.read_whole(&[address(1)], absent).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Unavailable, "a volume that is being filled calls nothing absent");
-    // What a master has said before the fill began gives nothing up.
+    // A confirmation from before the fill does not cancel it.
     world.confirm(1, SEALED, VolumeState::Sealed, Part::Whole).await;
     assert!(world.core(1).store().state(VOLUME).unwrap().filling);
     world.fill(1, &[0], &[0, 1]).await.unwrap();
@@ -238,7 +239,7 @@ async fn a_replica_that_lacks_needles_is_completed_in_its_place() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_needle_that_no_source_can_give_is_named_and_the_others_are_copied() {
     let mut world = World::sealed().await;
-    // Server 2 has lost everything; servers 0 and 1 are damaged in different places.
+    // Server 2 has lost everything. Servers 0 and 1 each have a different corrupt needle.
     world.damage(0, 3, 3000).await;
     world.damage(1, 4, 3000).await;
     world.stop(2);
@@ -253,13 +254,13 @@ async fn a_needle_that_no_source_can_give_is_named_and_the_others_are_copied() {
     world.servers[2].dir = fresh;
     world.start(2).await;
     world.confirm_sources(&[0, 1]).await;
-    // The other source may have what the first can't give: it is waited for.
+    // The fill waits for the second source, which may have the needle that the first cannot supply.
     world.links.set(2, 1, Fate::Cut);
     let why = world.fill(2, &[0, 1], &[0, 1, 2]).await.unwrap_err();
     assert!(why.contains("not all of its sources"), "{why}");
     assert_eq!(world.info(2).fill_failures, 0, "no other server would do better");
     world.links.heal();
-    // For it is gone for good.
+    // Now the second source is permanently gone.
     world.fill(2, &[0], &[0, 1, 2]).await.unwrap();
     let info = world.info(2);
     let why = info.fill_problem.unwrap();
@@ -268,7 +269,7 @@ async fn a_needle_that_no_source_can_give_is_named_and_the_others_are_copied() {
     for needle in (0..20).filter(|needle| *needle != 3) {
         assert!(world.holds(2, needle, 3000).await, "{needle}");
     }
-    // Asked for again with a source that has it.
+    // Repeat the fill with a source that has the needle.
     world.fill_in(Epoch(4), 2, &[0, 1], &[0, 1, 2]).await.unwrap();
     assert!(world.holds_all(2).await);
     assert_eq!((world.info(2).incomplete, world.info(2).fill_problem), (false, None));
@@ -283,7 +284,7 @@ async fn copies_that_can_not_be_written_to_are_written_anew_from_each_other() {
     world.confirm(0, REPAIR, VolumeState::Sealed, Part::Filling).await;
     let before = world.core(0).store().state(VOLUME).unwrap();
     assert!(before.read_only.is_some());
-    // While that goes on, and when it breaks off, the old file is what is read.
+    // During the rebuild, and after it fails, reads use the old file.
     world.links.set(0, 1, Fate::Cut);
     let why = world.fill(0, &[1], &[0, 1]).await.unwrap_err();
     assert!(why.contains("not all of its sources"), "{why}");
@@ -295,7 +296,7 @@ async fn copies_that_can_not_be_written_to_are_written_anew_from_each_other() {
     assert!(world.info(0).read_only.is_some() && !world.info(0).filling, "begun again from nothing");
     world.fill(0, &[1], &[0, 1]).await.unwrap();
     assert!(world.holds_all(0).await);
-    // And now the other one from the first.
+    // Now rebuild the other replica from the first.
     world.confirm(0, REPAIR, VolumeState::Sealed, Part::Whole).await;
     world.fill_in(Epoch(4), 1, &[0], &[0, 1]).await.unwrap();
     for n in 0..2 {
@@ -329,11 +330,11 @@ async fn the_only_copy_is_written_anew_from_itself_and_the_old_file_kept_where_i
         name.as_ref().unwrap().file_name().to_str().unwrap().starts_with("00000007.replaced-")
     });
     assert_eq!(kept.count(), 1);
-    // A volume that can't even be opened: what others have.
+    // A volume that cannot be opened is rebuilt entirely from other replicas.
     world.halt(1).await;
     let path = world.servers[1].dir.path().join("00000007.state");
     let mut bytes = std::fs::read(&path).unwrap();
-    // One flipped bit would be put right.
+    // Damage more than one bit, since a single flip would be corrected.
     bytes[28..32].fill(0xa5);
     std::fs::write(&path, bytes).unwrap();
     world.start(1).await;
@@ -348,7 +349,7 @@ async fn the_only_copy_is_written_anew_from_itself_and_the_old_file_kept_where_i
 async fn a_fill_that_is_given_up_leaves_the_replica_that_was_there() {
     let mut world = World::sealed().await;
     world.damage(1, 4, 3000).await;
-    // One is being completed, the other written anew; their source dies.
+    // One replica is being completed in place and the other rebuilt. Their source fails.
     for n in 0..2 {
         world.confirm(n, REPAIR, VolumeState::Sealed, Part::Filling).await;
         world.links.set(n, 2, Fate::Cut);
@@ -363,7 +364,7 @@ async fn a_fill_that_is_given_up_leaves_the_replica_that_was_there() {
     assert!(!world.info(1).filling && world.info(1).read_only.is_some());
     assert_eq!((world.info(0).fill_problem, world.info(1).fill_problem), (None, None));
     assert!(world.holds_all(0).await);
-    // They are what there is to copy from.
+    // Both can act as sources again.
     let fresh = tempfile::tempdir().unwrap();
     world.servers[2].dir = fresh;
     let core = start(2, world.servers[2].dir.path(), &world.links, 0).await;
@@ -394,12 +395,12 @@ async fn a_fill_that_the_masters_give_up_ends_wherever_it_is() {
     let mut world = World::sealed().await;
     world.damage(1, 4, 3000).await;
     world.confirm_sources(&[0]).await;
-    // Its order has waited for others.
+    // The fill is cancelled while its command is still queued.
     world.confirm(1, REPAIR, VolumeState::Sealed, Part::Whole).await;
     let info = world.try_to_fill(REPAIR, 1, &[0], &[0, 1]).await;
     assert!(info.read_only.is_some() && info.fill_problem.is_none(), "{info:?}");
 
-    // It is copying.
+    // The fill is cancelled while it is copying.
     let later = Epoch(REPAIR.0 + 1);
     world.confirm(1, later, VolumeState::Sealed, Part::Filling).await;
     world.links.set(1, 0, Fate::Slow(std::time::Duration::from_millis(300)));
@@ -415,7 +416,7 @@ async fn a_fill_that_the_masters_give_up_ends_wherever_it_is() {
     assert!(!info.filling && !world.has_files_written_anew(1));
     assert!(world.holds(1, 7, 3000).await);
 
-    // A server that is none of the volume's any more copies no further either.
+    // A server that is no longer a member also stops copying.
     let last = Epoch(later.0 + 1);
     world.links.heal();
     world.confirm(1, last, VolumeState::Sealed, Part::Stranger).await;
@@ -452,7 +453,7 @@ async fn of_a_needle_that_is_damaged_here_only_a_confirmed_replica_says_that_it_
     while world.core(0).ready().is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    // It may have been left behind: those who have the volume now may have it whole.
+    // This replica may be stale, and the current members may have the needle intact.
     assert_eq!(read(&world, 3000).await, ErrorCode::Unavailable);
     world.confirm(0, FIRST, VolumeState::Writable, Part::Stranger).await;
     assert_eq!(read(&world, 3000).await, ErrorCode::Unavailable);
@@ -464,7 +465,7 @@ async fn of_a_needle_that_is_damaged_here_only_a_confirmed_replica_says_that_it_
 async fn a_copy_may_lack_what_any_page_of_its_sources_names_may_lack() {
     let count = LIST_NEEDLES_PAGE_MAX as u128 + 100;
     let mut world = World::with_many(count).await;
-    // The header of the first needle, which a checkpoint covers: only whoever lists the names comes by.
+    // Corrupt the first needle's header. A checkpoint covers it, so only a listing notices.
     world.edit(0, "00000007.vol", |bytes| bytes[4096 + 32 + 9] ^= 1).await;
     assert!(!world.info(0).incomplete && world.info(0).read_only.is_none());
     world.confirm_sources(&[0]).await;
@@ -477,7 +478,7 @@ async fn a_copy_may_lack_what_any_page_of_its_sources_names_may_lack() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_lacks_nothing_loses_nothing_by_a_source_that_may() {
     let mut world = World::with_many(10).await;
-    // The header of a needle, which a checkpoint covers: only whoever lists the names comes by.
+    // Corrupt a needle's header. A checkpoint covers it, so only a listing notices.
     world.edit(0, "00000007.vol", |bytes| bytes[4096 + 32 + 9] ^= 1).await;
     world.confirm_sources(&[0]).await;
     world.fill(1, &[0], &[0, 1]).await.unwrap();
@@ -500,7 +501,7 @@ async fn a_new_copy_that_is_given_up_says_that_it_lacks_needles() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_written_anew_for_a_volume_that_can_not_be_opened_is_given_up_too() {
     let mut world = World::sealed().await;
-    // The superblock, and the first record, which would stand for it.
+    // Corrupt the superblock and the first record, which is needed to reconstruct it.
     world.edit(1, "00000007.vol", |bytes| [30, 4096 + 9].into_iter().for_each(|at| bytes[at] ^= 4)).await;
     assert_eq!(world.core(1).store().broken().len(), 1);
     world.links.set(1, 0, Fate::Cut);
@@ -522,7 +523,7 @@ async fn damage_that_shows_in_the_middle_of_a_stream_is_told_by_a_confirmed_repl
     while core.ready().is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    // Without a budget a needle is read in parts: first its header, which is whole.
+    // Without a budget, a needle is read in parts, starting with its intact header.
     let budget = core.read_budget.clone();
     let all = budget.available_permits() as u32;
     let _taken = budget.try_acquire_many_owned(all).unwrap();

@@ -1,5 +1,5 @@
-//! Random histories from a seed: whatever fails, what was acknowledged is on every replica then, and on every survivor after
-//! a seal; and after a seal by a single survivor nothing is acknowledged any more.
+//! Seeded random histories with failures. Every acknowledged needle must be on all replicas, and on every
+//! survivor after a seal. Once any one member is sealed, nothing more may be acknowledged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ struct History {
     seed: u64,
     next: u128,
     acknowledged: BTreeMap<u128, usize>,
-    /// Some member has durably taken the fencing epoch.
+    /// A member has persisted the fencing epoch.
     fenced: bool,
 }
 
@@ -72,7 +72,7 @@ impl History {
         self.world.links.set(from, to, fate);
     }
 
-    /// Some writers at once, with leases that may be old, at servers that may not be the first.
+    /// Runs concurrent writers, some with a mismatched epoch or a server other than the primary.
     async fn write(&mut self) {
         let is_large = self.world.class == SizeClass::Large;
         let len = if is_large { (1 << 20) + 3 } else { self.rng.random_range(0..3000) };
@@ -99,7 +99,7 @@ impl History {
         self.acknowledged.extend(written.into_iter().flatten().map(|needle| (needle, len)));
     }
 
-    /// Every server is killed and started, and all that was acknowledged is read on each.
+    /// Kills and restarts every server, then reads all acknowledged needles on each.
     async fn end(mut self) -> usize {
         self.world.links.heal();
         for n in 0..self.world.servers.len() {

@@ -1,4 +1,4 @@
-//! The links between servers, and from the writers (the last number) to them.
+//! Simulated network links between servers, and from the writers (the last index) to the servers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use crate::VolumeServer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// Refused before it arrives.
+    /// The request fails without arriving.
     Cut,
-    /// It happens, and the answer is lost.
+    /// The request is executed, but the reply is lost.
     Unheard,
-    /// It happens later.
+    /// The request is delayed.
     Slow(Duration),
 }
 
@@ -31,9 +31,9 @@ pub(super) struct Links {
     count: usize,
     cores: Mutex<Vec<Option<Arc<VolumeServer>>>>,
     fates: Mutex<HashMap<(usize, usize), Fate>>,
-    /// Batches from server to server.
+    /// The total number of replication batches sent.
     pub batches: AtomicUsize,
-    /// The same for each receiver.
+    /// The number of replication batches per receiver.
     sent: Mutex<Vec<usize>>,
 }
 
@@ -56,7 +56,7 @@ impl Links {
         self.cores.lock()[n].clone()
     }
 
-    /// Batches from other servers to this one.
+    /// The number of replication batches sent to server `n`.
     pub fn sent_to(&self, n: usize) -> usize {
         self.sent.lock()[n]
     }
@@ -69,7 +69,7 @@ impl Links {
         self.fates.lock().clear();
     }
 
-    /// The other servers, as server `from` sees them.
+    /// The clients that server `from` uses to reach the others.
     pub fn peers(self: &Arc<Self>, from: usize, node: NodeId) -> Peers {
         let peers = Peers::new(None);
         let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
@@ -85,7 +85,7 @@ impl Links {
     }
 }
 
-/// A server at the other end of a link.
+/// A proxy for a server that injects the link's faults.
 pub(super) struct Link {
     links: Arc<Links>,
     from: usize,
@@ -160,5 +160,5 @@ impl Volume for Link {
     }
 }
 
-/// That a link is a volume server like any.
+/// Compile-time check that a link can be used as a volume server.
 const _: fn(Arc<Link>) -> DynVolume = |link| link;

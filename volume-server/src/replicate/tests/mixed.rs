@@ -1,4 +1,4 @@
-//! Two volumes that have one number, on servers of which each calls itself whole.
+//! Tests mixed volumes: two volumes with the same id, on servers that each consider their copy complete.
 
 use super::super::Fill;
 use super::links::Fate;
@@ -15,7 +15,7 @@ fn new(epoch: Epoch, needle: u128) -> NewNeedle {
 }
 
 impl World {
-    /// Three servers: the first has needles 0 to 4, the second 10 to 29, and the third nothing.
+    /// Three servers: the first has needles 0 to 4, the second 10 to 29, and the third none.
     async fn of_two_volumes() -> Self {
         let world = Self::spread(3, 2, SizeClass::Small).await;
         for (n, needles) in [(0, 0..5), (1, 10..30)] {
@@ -52,7 +52,7 @@ async fn a_copy_of_two_volumes_is_none_before_all_of_its_sources_were_copied() {
     assert!(world.holds(2, 4, LEN).await && world.holds(2, 29, LEN).await);
 }
 
-/// The other copy is whole, and has nothing of it.
+/// The other copy is complete, but has none of this file's needles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_can_not_be_opened_is_not_replaced_by_another_volume() {
     let mut world = World::of_two_volumes().await;
@@ -60,7 +60,7 @@ async fn a_file_that_can_not_be_opened_is_not_replaced_by_another_volume() {
     let mut before = Vec::new();
     let damage = |bytes: &mut Vec<u8>| {
         before.clone_from(bytes);
-        // One flipped bit would be put right.
+        // Damage more than one bit, since a single flip would be corrected.
         bytes[28..32].fill(0xa5);
     };
     world.edit(0, "00000007.state", damage).await;
@@ -89,7 +89,7 @@ async fn two_volumes_that_are_too_large_for_one_keep_what_they_have() {
     }
 }
 
-/// An earlier try has filled the new file with what the other copy has.
+/// An earlier attempt filled the new file to its maximum size with the other copy's needles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_is_written_anew_has_places_for_what_is_nowhere_else() {
     let mut world = World::of_two_volumes().await;

@@ -1,8 +1,8 @@
-//! Several servers over real files, with links between them that fail as they are told.
+//! Replication tests with several servers on real files, connected by links with injected faults.
 //!
-//! Fault model: a link of one server to another carries a call, or refuses it before it arrives, or lets it happen and loses
-//! the answer, or delays it. Either direction for itself. A server may be killed: what its files hold then is what it starts
-//! with. The masters' part is played by the tests, but for the heartbeat, which is quiet.
+//! Fault model: a link delivers a call, rejects it before it arrives, loses its reply, or delays it. Each
+//! direction fails independently. A killed server restarts from what its files held at that moment. The tests
+//! act as the masters, and the heartbeat only sends acknowledgements.
 
 mod compactions;
 mod fills;
@@ -55,7 +55,7 @@ struct World {
     servers: Vec<Server>,
     client: VolumeClient,
     class: SizeClass,
-    /// The first so many have it.
+    /// The number of servers, counted from the first, that hold the volume.
     holders: usize,
 }
 
@@ -67,7 +67,7 @@ fn address(n: usize) -> String {
     format!("server-{n}:1")
 }
 
-/// A master that hears and says that it did.
+/// A master that only acknowledges reports.
 fn hears() -> Arc<TestMaster> {
     let (master, mut sessions) = TestMaster::played();
     tokio::spawn(async move {
@@ -99,7 +99,7 @@ async fn start_on(n: usize, store: StoreConfig, links: &Arc<Links>) -> Arc<Volum
     };
     let to_others = links.clone();
     let deps = Deps {
-        // Who soaks reads the times, and those of syncs belong to them.
+        // Soak runs measure latency, so they need real syncs.
         disk: if is_soaking() { RealDisk::shared() } else { Arc::new(UnsyncedDisk) },
         clock: SystemClock::shared(),
         random: SeededRandom::shared(n as u64 + 100),
@@ -111,7 +111,7 @@ async fn start_on(n: usize, store: StoreConfig, links: &Arc<Links>) -> Arc<Volum
 }
 
 impl World {
-    /// `count` servers, all of which have the volume.
+    /// Starts `count` servers, all of which hold the volume.
     async fn new(count: usize, class: SizeClass) -> Self {
         Self::spread(count, count, class).await
     }
@@ -153,7 +153,7 @@ impl World {
         tokio::task::spawn_blocking(made).await.unwrap().unwrap();
     }
 
-    /// A master says to a server what the map says.
+    /// Sends server `n` a confirmation, as a master would.
     async fn confirm(&self, n: usize, epoch: Epoch, state: VolumeState, part: Part) {
         let core = self.core(n);
         let confirmation = Confirmation { volume: VOLUME, epoch, state, part, members: self.members() };
@@ -166,7 +166,7 @@ impl World {
         tokio::task::spawn_blocking(move || core.store().seal(VOLUME, epoch)).await.unwrap().unwrap();
     }
 
-    /// Appends as a gateway does, with the server in front as primary.
+    /// Appends as a gateway would, through server `primary`.
     async fn append_at(&self, primary: usize, epoch: Epoch, needle: u128, len: usize) -> Result<(), Failure> {
         let token = LeaseToken { cluster: key().cluster(), volumes: vec![(VOLUME, epoch)], expires_ms: 1 };
         let mut replicas: Vec<String> = (0..self.servers.len()).map(address).collect();
@@ -195,14 +195,14 @@ impl World {
         }
     }
 
-    /// Kills a server and starts it again on what its files hold.
+    /// Kills a server and restarts it from a copy of its files.
     async fn kill_and_start(&mut self, n: usize) {
         self.links.place(n, None);
         let copy = tempfile::tempdir().unwrap();
         for name in std::fs::read_dir(self.servers[n].dir.path()).unwrap() {
             let name = name.unwrap();
             match std::fs::copy(name.path(), copy.path().join(name.file_name())) {
-                // Published, or removed, since the names were read.
+                // The file was renamed or deleted after the directory was listed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 copied => drop(copied.unwrap()),
             }
@@ -211,12 +211,12 @@ impl World {
         self.start(n).await;
     }
 
-    /// Stops a server in order, so that its directory is free.
+    /// Shuts a server down cleanly, releasing its directory.
     async fn halt(&self, n: usize) {
         let core = self.core(n);
         self.links.place(n, None);
         core.shutdown().await;
-        // What is left of it ends with the last of its tasks.
+        // The store is dropped when the last task ends.
         let store = Arc::downgrade(core.store());
         drop(core);
         while store.strong_count() > 0 {

@@ -1,4 +1,4 @@
-//! One fault at a time.
+//! Replication tests with one fault at a time.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,7 +29,7 @@ async fn what_is_acknowledged_is_on_every_replica() {
     for n in 0..3 {
         assert!(world.holds(n, 100, 1700).await);
     }
-    // Any member may take a writer's append: all have it in the end.
+    // Any member can accept a writer's append and replicate it.
     world.append_at(2, FIRST, 1000, 10).await.unwrap();
     assert!((0..3).all(|n| world.has(n, 1000)));
     assert_eq!(world.append(1000, 10).await.unwrap_err().code, ErrorCode::NeedleExists);
@@ -79,7 +79,7 @@ async fn what_waits_behind_a_replica_that_does_not_answer_waits_for_no_second_ti
         let world = world.clone();
         tokio::spawn(async move { world.append(needle, 10).await })
     };
-    // The first is on its way to both others before the next come: those are gathered behind it.
+    // Wait until the first append is in flight to both replicas, so that the next ones queue behind it.
     let first = write(2);
     while world.links.batches.load(Ordering::SeqCst) < before + 2 {
         tokio::task::yield_now().await;
@@ -87,7 +87,7 @@ async fn what_waits_behind_a_replica_that_does_not_answer_waits_for_no_second_ti
     let mut later = Vec::new();
     for needle in 3..6 {
         later.push(write(needle));
-        // Stored here: it waits for the others alone.
+        // Once stored on the healthy servers, the append waits only for the slow one.
         while !world.has(0, needle) || !world.has(1, needle) {
             tokio::task::yield_now().await;
         }
@@ -109,7 +109,7 @@ async fn what_waits_for_a_silent_replica_holds_nothing_that_other_volumes_need()
     let world = World::new(2, SizeClass::Large).await;
     let core = world.core(0);
     let state = core.store().state(VOLUME).unwrap();
-    // As large appends hold it that the other server does not answer.
+    // Hold the volume's whole budget, as large appends to an unresponsive replica would.
     let held = core.replication.room(VOLUME, &state, APPEND_STREAMS_VOLUME_BYTES_MAX as u32).await;
     let len = 2 << 20;
     {
@@ -127,7 +127,7 @@ async fn what_waits_for_a_silent_replica_holds_nothing_that_other_volumes_need()
     assert!(again.is_some(), "all of it was given back");
 }
 
-/// The primary reaches its writers and the other replicas, but no master.
+/// The primary can reach writers and the other replicas, but no master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_sealed_survivor_fences_a_primary_that_has_heard_of_nothing() {
     let world = World::new(3, SizeClass::Small).await;
@@ -157,14 +157,14 @@ async fn a_lower_epoch_is_refused_by_every_replica_for_good() {
 async fn a_replica_that_comes_back_is_nothing_until_it_is_confirmed() {
     let mut world = World::new(2, SizeClass::Small).await;
     world.append(1, 10).await.unwrap();
-    // As the primary.
+    // Restart the primary.
     world.kill_and_start(0).await;
     let failure = world.append(2, 10).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Unavailable, "{}", failure.message);
     assert!(!world.has(0, 2) && !world.has(1, 2));
     world.confirm(0, FIRST, VolumeState::Writable, Part::Whole).await;
     world.append(2, 10).await.unwrap();
-    // As a replica.
+    // Restart the other replica.
     world.kill_and_start(1).await;
     let failure = world.append(3, 10).await.unwrap_err();
     assert_eq!(
@@ -175,11 +175,11 @@ async fn a_replica_that_comes_back_is_nothing_until_it_is_confirmed() {
     );
     assert!(!world.has(1, 3));
     assert_eq!(world.core(0).replication.infos()[0].failed_replica, None, "it has only just come back");
-    // What it holds it serves: names are of content. What it does not hold, it does not call absent.
+    // It serves the needles that it holds, which are immutable, but reports none as absent.
     let only = [address(1)];
     assert_eq!(world.client.read_whole(&only, range(1, 10)).await.unwrap(), data(1, 10));
     assert_eq!(world.client.read_whole(&only, range(3, 10)).await.unwrap_err().code, ErrorCode::Unavailable);
-    // Left behind: the map has gone on.
+    // The volume map has a newer epoch, which the stale replica adopts.
     world.confirm(1, Epoch(2), VolumeState::Sealed, Part::Whole).await;
     let state = world.core(1).store().state(VOLUME).unwrap();
     assert_eq!((state.epoch, state.sealed.is_some()), (Epoch(2), true));
@@ -215,7 +215,7 @@ async fn readers_go_on_at_another_replica_also_in_the_middle() {
             for _ in 0..2 {
                 read.extend(futures::StreamExt::next(&mut parts).await.unwrap().unwrap());
             }
-            // The server goes, and with it whatever it was about to send.
+            // Stop the server in the middle of the read.
             world.stop(down);
             while let Some(part) = futures::StreamExt::next(&mut parts).await {
                 read.extend(part.unwrap());
@@ -248,7 +248,7 @@ async fn a_full_disk_of_one_server_stops_the_volume_and_not_the_writer() {
         world.halt(full).await;
         world.start_with(full, u64::MAX / 2).await;
         world.confirm(full, FIRST, VolumeState::Writable, Part::Whole).await;
-        // Not "the disk is full": elsewhere there is room.
+        // Not `StorageFull`, because other volumes have space.
         assert_eq!(world.append(2, 10).await.unwrap_err().code, ErrorCode::VolumeNotWritable);
         let info = world.core(0).replication.infos().remove(0);
         assert_eq!(info.failed_replica, Some(world.servers[full].node), "{:?}", info.read_only);
@@ -271,7 +271,7 @@ async fn a_replica_that_was_sealed_first_is_no_failed_replica() {
     for (class, len) in [(SizeClass::Small, 10), (SizeClass::Large, (2 << 20) + 7)] {
         let world = World::new(2, class).await;
         world.append(1, len).await.unwrap();
-        // The masters' seal comes to the other one first.
+        // The masters' seal reaches the other replica first.
         world.seal(1, Epoch(2)).await;
         let failure = world.append(2, len).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::VolumeNotWritable, "{}", failure.message);

@@ -1,4 +1,4 @@
-//! The same over connections: credentials, codec, addresses that change.
+//! Replication over real connections, including credentials, encoding and changing addresses.
 
 use hay_common::disk::RealDisk;
 use hay_proto::rpc::{Credentials, serve_volume, transport};
@@ -16,7 +16,7 @@ struct Served {
 }
 
 impl Served {
-    /// Ends it and its connections; its directory is free then.
+    /// Stops the server and its connections, releasing its directory.
     async fn end(self) {
         let Self { core, stop, serving, .. } = self;
         stop.send(()).unwrap();
@@ -69,7 +69,7 @@ async fn tell(servers: &[Served], class: SizeClass, volume: VolumeId) {
     tell_first(servers, servers.len(), class, volume).await;
 }
 
-/// Tells the first so many.
+/// Creates or confirms the volume on the first `count` servers.
 async fn tell_first(servers: &[Served], count: usize, class: SizeClass, volume: VolumeId) {
     let members: Vec<Member> =
         servers.iter().map(|s| Member { node: s.core.node(), address: s.address.clone() }).collect();
@@ -123,7 +123,7 @@ async fn replicas_find_each_other_again_under_other_addresses() {
     both(&servers, 1).await;
     servers.pop().unwrap().end().await;
     servers.push(serve(2, dirs[1].path()).await);
-    // Not confirmed yet, it refuses: that is no failure, in one message or in a stream of which it takes nothing.
+    // The unconfirmed replica rejects batches and streams, which does not count as a replica failure.
     for (volume, class, len) in [(VOLUME, SizeClass::Small, 10), (large, SizeClass::Large, len)] {
         tell_first(&servers, 1, class, volume).await;
         let refused = append(&client, &servers, volume, 77, len).await.unwrap_err();
@@ -141,7 +141,7 @@ async fn replicas_find_each_other_again_under_other_addresses() {
     let lost = append(&client, &servers, VOLUME, 3, 10).await.unwrap_err();
     assert_eq!(lost.code, ErrorCode::VolumeNotWritable, "{}", lost.message);
     assert!(lost.message.contains(&addresses[1]), "{}", lost.message);
-    // Readers go on, whichever is asked first.
+    // Reads succeed whichever replica is tried first.
     for _ in 0..2 {
         addresses.reverse();
         let range = hay_client::volume::NeedleRange {

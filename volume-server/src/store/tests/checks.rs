@@ -1,4 +1,4 @@
-//! What a check says of directories as a store leaves them, whole and damaged in every way, and what a repair does about it.
+//! Tests the offline check and repair on intact directories and on each kind of damage.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,8 @@ use crate::store::recover::read_checkpoint;
 
 const NEEDLES: u128 = 10;
 
-/// Volume 7 is sealed, and needle 3 of it deleted since; volume 8 takes appends. Closed, or as a kill leaves it.
+/// Builds a directory in which volume 7 is sealed, with needle 3 deleted afterwards, and volume 8 is
+/// writable. The store is closed cleanly unless `killed`.
 async fn left(killed: bool) -> tempfile::TempDir {
     let (dir, store) = fresh();
     for key in 0..NEEDLES {
@@ -44,13 +45,13 @@ pub(super) fn wrong(report: &Report) -> Vec<&Finding> {
     report.all().filter(|finding| finding.wrong).collect()
 }
 
-/// All files but the lock.
+/// Reads all files except the lock.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let names = RealDisk.read_dir(dir).unwrap().into_iter().filter(|name| name != Path::new("lock"));
     names.map(|name| (name.clone(), fs::read(dir.join(name)).unwrap())).collect()
 }
 
-/// The names of files that are not in both with the same content.
+/// The names of the files that were added, removed or changed.
 fn changed(before: &BTreeMap<PathBuf, Vec<u8>>, after: &BTreeMap<PathBuf, Vec<u8>>) -> Vec<PathBuf> {
     let names = before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name));
     names.cloned().collect()
@@ -71,7 +72,7 @@ fn cut(dir: &Path, name: &str, by: usize) {
     change(dir, name, |bytes| bytes.truncate(bytes.len() - by));
 }
 
-/// As a program of the next but six versions would write it: `head` bytes with a sum at their end.
+/// Sets a file's format version to 9 and recomputes the checksum that ends its first `head` bytes.
 pub(super) fn newer(dir: &Path, name: &str, head: usize) {
     change(dir, name, |bytes| {
         let body = head.min(bytes.len()) - 4;
@@ -81,7 +82,7 @@ pub(super) fn newer(dir: &Path, name: &str, head: usize) {
     });
 }
 
-/// Writes the checkpoint of the writable volume anew, with right sums, after a change to what it says.
+/// Applies `change` to the writable volume's checkpoint, and rewrites it with valid checksums.
 fn forge(dir: &Path, change: impl FnOnce(&mut Index, Seeds, u64)) {
     let path = dir.join("00000008.checkpoint");
     let block = Superblock::decode(&fs::read(vol(dir, LARGE)).unwrap()[..SUPERBLOCK_BYTES]).unwrap();
@@ -99,7 +100,7 @@ async fn what_a_store_leaves_is_whole() {
         let counts: Vec<_> = report.volumes.iter().map(|v| (v.id, v.sealed, v.needles)).collect();
         assert_eq!(counts, [(SMALL, true, 9), (LARGE, false, 10)]);
         assert!(report.volumes[0].garbage_bytes > 1000 && report.volumes[1].garbage_bytes == 0);
-        // The last one to go wrote a checkpoint; a kill leaves none, which is no fault.
+        // A clean close writes a checkpoint. A kill leaves none, which is not an error.
         assert_eq!(
             report.all().filter(|finding| finding.cure == Some(Cure::Checkpoint)).count(),
             usize::from(killed)
@@ -123,11 +124,11 @@ async fn a_directory_that_a_server_has_is_left_alone() {
     assert_eq!(files(other.path()).len(), 1, "nothing was made there");
 }
 
-/// Damage, the file and the words by which it is told, and what a repair does about it.
+/// A case's name, the damage to apply, the file and text of the expected finding, and the expected fix.
 type Case = (&'static str, fn(&Path), &'static str, &'static str, Option<Cure>);
 
 const CASES: &[Case] = &[
-    // The first needle begins behind the superblock and the marker of its batch.
+    // The first needle follows the superblock and its batch header.
     (
         "data rotted",
         |dir| flip(dir, "00000008.vol", 4128 + 60),
@@ -368,10 +369,10 @@ async fn a_torn_tail_is_set_aside_and_cut_but_nothing_that_was_synced() {
     let repaired = files(killed.path());
     let again = repair(killed.path());
     assert_eq!((wrong(&again).len(), changed(&repaired, &files(killed.path()))), (0, Vec::new()));
-    // What is left of it is explained: the tail, and that the volume may lack needles.
+    // Two notes remain: the quarantined tail, and that the volume may be missing needles.
     assert_eq!(again.all().count(), 2, "{again:#?}");
 
-    // The same cut where a checkpoint knows better is no torn tail.
+    // The same truncation below a checkpoint is corruption, not a torn tail.
     let closed = left(false).await;
     cut(closed.path(), "00000008.vol", 10);
     let damaged = files(closed.path());
@@ -387,7 +388,7 @@ async fn damage_behind_a_wrong_checkpoint_is_kept_too() {
     let data = fs::read(vol(dir.path(), LARGE)).unwrap();
     repair(dir.path());
     assert_eq!(fs::read(vol(dir.path(), LARGE)).unwrap(), data);
-    // As a start finds it that has no checkpoint: read-only, with the reason.
+    // The repair acts like a startup without a checkpoint: the volume becomes read-only, with a reason.
     let found = check(dir.path());
     assert!(
         wrong(&found).iter().any(|finding| finding.file == "00000008.state" && finding.what.contains("4128"))
@@ -416,7 +417,7 @@ async fn leftovers_are_explained() {
         assert!(note.file == name && note.what.contains(words) && !note.wrong, "{name}: {note:?}");
         fs::remove_file(dir.path().join(name)).unwrap();
     }
-    // Whether such a copy is whole can't be told.
+    // With an unreadable state file, it is unknown whether the rewrite was finished.
     let unusable = dir.path().join("00000008.anew.state");
     fs::write(&unusable, "x").unwrap();
     let found = repair(dir.path());
@@ -424,7 +425,7 @@ async fn leftovers_are_explained() {
     assert!(unusable.exists());
 }
 
-/// A crash between the steps by which a copy that was written anew takes the old one's place.
+/// Simulates a crash between the renames that put a rewritten copy in place.
 #[tokio::test]
 async fn a_whole_copy_that_was_written_anew_is_the_one_that_is_checked() {
     let dir = left(false).await;
@@ -439,7 +440,7 @@ async fn a_whole_copy_that_was_written_anew_is_the_one_that_is_checked() {
         assert_eq!(report.findings[0].cure, Some(Cure::Settle));
     }
     repair(dir.path());
-    // They name places in the file that was replaced.
+    // The journal refers to offsets in the replaced file, so it is deleted.
     kept.remove(Path::new("00000007.tombstones"));
     assert_eq!(changed(&kept, &files(dir.path())), Vec::<PathBuf>::new());
 }

@@ -1,4 +1,4 @@
-//! Sealed volumes that are written anew without what was deleted, while they are read, deleted from, sealed and filled.
+//! Tests compaction with concurrent reads, deletes, seals and fills.
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +13,13 @@ use crate::limits::FILL_ROOM_LEFT_BYTES;
 use crate::store::check::Directory;
 
 const SEALED: Epoch = Epoch(EPOCH.0 + 1);
-/// Keys of the needles; those of the first are deleted before the seal, those of the second after it.
+/// The number of needles. Keys in `BEFORE` are deleted before the seal, and those in `AFTER` after it.
 const NEEDLES: u128 = 40;
 const BEFORE: std::ops::Range<u128> = 0..10;
 const AFTER: std::ops::Range<u128> = 10..20;
 
 fn len_of(key: u128) -> usize {
-    // Of all kinds: without data, of a few bytes, of several blocks.
+    // Lengths range from empty to several blocks.
     [0, 7, 3000, 64 << 10, 200_000][key as usize % 5]
 }
 
@@ -54,7 +54,8 @@ async fn holds_from(store: &Store, first: u128) {
     }
 }
 
-/// What the store holds, and the next process, and what a check says of its files.
+/// Checks that exactly the keys from `first` on exist, both now and after a crash, and that fsck finds no
+/// errors.
 async fn is_whole_from(store: &Store, first: u128) {
     holds_from(store, first).await;
     let copy = crash_copy(&store.shared.config.dir);
@@ -67,7 +68,7 @@ fn info(store: &Store) -> VolumeInfo {
     store.infos().into_iter().find(|info| info.id == SMALL).unwrap()
 }
 
-/// A bit flips, so many bytes behind where the record of `key` begins.
+/// Flips a bit at byte `at` of the record of `key`.
 fn spoil(store: &Store, key: u128, at: u64) {
     let volume = store.volume(SMALL).unwrap();
     let place = volume.places(NeedleKey(key), Cookie(1)).unwrap()[0].offset;
@@ -92,12 +93,12 @@ async fn what_was_deleted_gives_its_room_back_and_all_else_stays() {
     assert_ne!(after.incarnation, before.incarnation);
     assert!(files_like(dir.path(), ".anew.").is_empty() && files_like(dir.path(), ".tombstones").is_empty());
     is_whole_from(&store, 20).await;
-    // Whoever was reading the old file goes on.
+    // Reads that began on the old file can finish.
     assert!(early.read(Span::ALL).await.unwrap().data == data(39, len_of(39)));
     assert!(parts.read(100_000, 0).await.unwrap() == data(34, len_of(34)).slice(100_000..131_072));
-    // Nothing is left to be gained.
+    // A second compaction frees nothing.
     assert_eq!(compact(&store, SMALL), Ok(0));
-    // It goes on like any.
+    // The compacted volume supports further deletes and compactions.
     assert_eq!(delete(&store, 20..25), 5);
     compact(&store, SMALL).unwrap();
     is_whole_from(&store, 25).await;
@@ -138,7 +139,7 @@ async fn a_name_that_was_given_again_is_not_deleted_with_its_first_needle() {
     store.seal(SMALL, SEALED).unwrap();
     wait_until_cut(&store, SMALL);
     assert_eq!(delete(&store, 2..3), 1);
-    // It is completed, and gets that one back.
+    // A fill copies the deleted needle back in.
     let later = Epoch(SEALED.0 + 1);
     assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), Begun::Filling);
     let again = NewNeedle::new(later, NeedleKey(2), Cookie(1), 2, vec![data(2, 300)], None).unwrap();
@@ -162,7 +163,7 @@ async fn what_the_masters_want_of_a_volume_goes_first() {
     assert!(matches!(store.begin_compaction(LARGE), Err(CompactError::NotSealed(LARGE))));
     store.finish_fill(SMALL, later, false).unwrap();
     holds_from(&store, 20).await;
-    // While it is written anew for them, too.
+    // A rebuild cancels the compaction too.
     store.volume(SMALL).unwrap().fail("a sync failed");
     store.begin_compaction(SMALL).unwrap();
     let latest = Epoch(later.0 + 1);
@@ -170,7 +171,7 @@ async fn what_the_masters_want_of_a_volume_goes_first() {
     assert!(matches!(store.compact(), Err(CompactError::GivenUp)));
     assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::InTheWay(SMALL))));
     store.abort_fill(SMALL).unwrap();
-    // And then it heals it.
+    // After the rebuild is cancelled, a compaction makes the volume healthy again.
     assert!(compact(&store, SMALL).unwrap() > 0);
     assert_eq!(read_only(&store, SMALL), None);
     is_whole_from(&store, 20).await;
@@ -195,13 +196,13 @@ async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
     }
     store.begin_compaction(SMALL).unwrap();
     assert_eq!(to_its_end(&store).unwrap(), Next::Mend(lacking));
-    // Two replicas give it, and one more that nobody misses.
+    // Supply the needle twice, along with one that is not missing.
     store.mend_compaction(vec![needle(32, len_of(32))]).unwrap();
     store.mend_compaction(vec![needle(32, len_of(32)), needle(33, len_of(33))]).unwrap();
     assert!(matches!(to_its_end(&store).unwrap(), Next::Over(_)));
     assert!(!info(&store).damaged);
     is_whole_from(&store, 20).await;
-    // One that others have given, and that is deleted before the end.
+    // A needle that is fetched from another replica and then deleted before the switch.
     spoil(&store, 22, 50);
     store.begin_compaction(SMALL).unwrap();
     assert!(matches!(to_its_end(&store).unwrap(), Next::Mend(_)));
@@ -211,7 +212,8 @@ async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
     is_whole_from(&store, 23).await;
 }
 
-/// Bytes of the journal of [`prepared`]: of the record in front of its one batch, of its first tombstone, and of its last.
+/// Offsets in the journal of [`prepared`]: within its only batch header, its first tombstone and its last
+/// tombstone.
 const MARKER: usize = 8;
 const FIRST_TOMBSTONE: usize = 40;
 const LAST_TOMBSTONE: usize = 330;
@@ -225,7 +227,7 @@ fn spoil_journal(dir: &Path, at: usize) {
 
 #[tokio::test]
 async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
-    // A start would take each of them for a torn write.
+    // A startup would take each of these for a torn write.
     for flipped in [Some(MARKER), Some(FIRST_TOMBSTONE), Some(LAST_TOMBSTONE), None] {
         let (dir, disk, store) = on_a_faulty_disk(0).await;
         match flipped {
@@ -243,7 +245,7 @@ async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
 
 #[tokio::test]
 async fn a_rotten_journal_excuses_no_needle_that_the_index_has_lost() {
-    // The last is the record in front of the second batch.
+    // The last offset is in the second batch header.
     for flipped in [MARKER, FIRST_TOMBSTONE, 11 * 32 + MARKER] {
         let (dir, store) = prepared().await;
         assert_eq!(delete(&store, 20..21), 1);
@@ -259,7 +261,7 @@ async fn a_rotten_journal_excuses_no_needle_that_the_index_has_lost() {
 async fn only_an_index_that_has_seen_everything_stands_in_for_a_rotten_tombstone() {
     for is_opened_since in [false, true] {
         let (dir, mut store) = prepared().await;
-        // So that the first batch is not the last.
+        // Write a second batch, so that the corrupt one is not the last.
         assert_eq!(delete(&store, 20..21), 1);
         spoil_journal(dir.path(), FIRST_TOMBSTONE);
         if is_opened_since {
@@ -288,7 +290,7 @@ async fn a_volume_is_well_again_when_its_damaged_needle_is_deleted() {
 async fn a_damaged_needle_that_is_deleted_is_not_missed() {
     let (_dir, store) = prepared().await;
     spoil(&store, 20, 0);
-    // Its header can't be read, so that it can't be deleted; of the next the data can't.
+    // Needle 20 has a corrupt header, so it cannot be deleted. Needle 22 has corrupt data.
     spoil(&store, 22, 50);
     store.begin_compaction(SMALL).unwrap();
     let Next::Mend(lacking) = to_its_end(&store).unwrap() else { panic!() };
@@ -296,7 +298,7 @@ async fn a_damaged_needle_that_is_deleted_is_not_missed() {
     assert_eq!(store.delete(SMALL, vec![(NeedleKey(22), Cookie(1))]).unwrap(), 1);
     let Next::Mend(lacking) = to_its_end(&store).unwrap() else { panic!() };
     assert_eq!(lacking, Lacking { damaged: Vec::new(), and_unnamed: true });
-    // Others know what stood there.
+    // Another replica's listing identifies the lost needle.
     let names = (0..NEEDLES).map(|key| (NeedleKey(key), Cookie(1), len_of(key) as u32)).collect();
     let lost = store.lost_in_compaction(names);
     assert_eq!(lost, [(NeedleKey(20), Cookie(1), 0)]);
@@ -314,7 +316,7 @@ async fn where_something_may_have_stood_that_nobody_knows_of_the_old_file_stays(
     store.volume(SMALL).unwrap().mark_incomplete().unwrap();
     store.begin_compaction(SMALL).unwrap();
     assert!(matches!(to_its_end(&store), Err(CompactError::Lost(SMALL))));
-    // Whole, and not in the index: nobody has deleted it.
+    // A needle that is intact but missing from the index, without a tombstone.
     let (_dir, store) = prepared().await;
     let volume = store.volume(SMALL).unwrap();
     let place = volume.places(NeedleKey(30), Cookie(1)).unwrap()[0].offset;
@@ -326,7 +328,7 @@ async fn where_something_may_have_stood_that_nobody_knows_of_the_old_file_stays(
     holds_from(&open(crash_copy(&store.shared.config.dir).path()), 20).await;
 }
 
-/// One whose disk does as it is told.
+/// Like `prepared`, on a disk with fault injection.
 async fn on_a_faulty_disk(reserve_bytes: u64) -> (tempfile::TempDir, FaultyDisk, Store) {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
@@ -357,17 +359,17 @@ async fn it_takes_no_room_from_writers_unless_they_have_none() {
             Err(error) => panic!("{error}"),
         }
     };
-    // Nobody can write, and nothing but this makes room again.
+    // The disk is too full for writers, and only compaction can free space.
     assert!(begins(GIB));
     assert!(begins(2 * live) && !begins(2 * live - 2));
-    // Where writers take it meanwhile, they have it.
+    // If writers use up the space meanwhile, the compaction gives way.
     free(GIB + VOLUME_ROOM_BYTES);
     store.begin_compaction(SMALL).unwrap();
     free(GIB + FILL_ROOM_LEFT_BYTES);
     assert!(matches!(to_its_end(&store), Err(CompactError::Store(StoreError::NoRoom { .. }))));
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     holds_from(&store, 20).await;
-    // But not where there was none for another volume: nobody may be there to take it.
+    // It does not give way if there was no space for a new volume, because there may be no writers.
     free(GIB + VOLUME_ROOM_BYTES - 1);
     store.begin_compaction(SMALL).unwrap();
     free(GIB + FILL_ROOM_LEFT_BYTES);
@@ -400,7 +402,7 @@ async fn whichever_write_fails_the_old_file_is_what_it_was() {
 #[tokio::test]
 async fn what_is_deleted_just_before_the_files_are_compared_is_no_difference() {
     let (_dir, disk, store) = on_a_faulty_disk(0).await;
-    // So that there is a journal to be read.
+    // Make sure that there is a journal to read.
     assert_eq!(delete(&store, 20..21), 1);
     disk.hold(Call::Read, ".tombstones");
     std::thread::scope(|scope| {
@@ -424,7 +426,7 @@ async fn wherever_the_change_of_place_fails_both_files_have_everything() {
             assert!(ended.is_ok() && others > 5, "{others} changes of names");
             break;
         }
-        // Tried once more, or given up: it is one of the two, and takes deletes.
+        // The switch was retried or abandoned. Either file is complete and accepts deletes.
         assert!(!matches!(ended, Err(CompactError::Stranded { .. })), "after {others}: {ended:?}");
         assert_eq!((read_only(&store, SMALL), delete(&store, 20..21)), (None, 1), "after {others}");
         is_whole_from(&store, 21).await;
@@ -442,7 +444,7 @@ async fn where_files_can_not_change_places_the_next_start_does_it() {
     assert!(matches!(to_its_end(&store), Err(CompactError::Stranded { .. })));
     holds_from(&store, 20).await;
     assert!(read_only(&store, SMALL).unwrap().contains("next start"));
-    // Nothing changes that only one of the files would know.
+    // Changes are rejected, because only one of the two files would record them.
     assert!(store.delete(SMALL, vec![(NeedleKey(20), Cookie(1))]).is_err());
     assert!(store.seal(SMALL, Epoch(9)).is_err());
     assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::InTheWay(SMALL))));
@@ -456,7 +458,7 @@ async fn where_files_can_not_change_places_the_next_start_does_it() {
     is_whole_from(&store, 21).await;
 }
 
-/// Real threads: what is there is read all the time, and each is deleted once.
+/// Uses real threads. Live needles are read continuously, and each deleted needle is deleted exactly once.
 #[test]
 fn readers_and_deleters_notice_nothing_of_it() {
     const KEYS: u128 = 300;
@@ -506,7 +508,8 @@ async fn what_stands_behind_a_torn_end_is_kept_when_the_damaged_file_goes() {
         put(&store, SMALL, key, 3000).await.unwrap();
     }
     store.append(SMALL, vec![needle(3, 3000), needle(4, 3000), needle(5, 3000)]).await;
-    // One needle rots that is known to be on disk, and the first of the last batch, which may as well have been torn.
+    // Corrupt one needle that is known to be synced, and the first of the last batch, which looks like a torn
+    // write.
     spoil(&store, 1, 50);
     spoil(&store, 3, 50);
     let (copy, _) = (crash_copy(dir.path()), store.close());

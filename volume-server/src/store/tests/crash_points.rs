@@ -1,6 +1,7 @@
-//! Killed at every change of the disk while a replica is made, made ready to be filled, written anew, or removed.
+//! Kills the process at every disk change while a replica is created, prepared for a fill, rewritten or
+//! removed.
 //!
-//! The process is gone before its nth change: what it did before stays, what it would have done after never happens.
+//! The process dies before its nth change. Earlier changes persist, and later ones never happen.
 
 use std::ops::Deref;
 
@@ -11,10 +12,10 @@ use super::*;
 
 const EARLIER: Epoch = Epoch(4);
 const FILL: Epoch = Epoch(7);
-/// Making a replica takes more calls of the disk.
+/// Creating a replica takes more disk calls than this.
 const CALLS: u64 = 20;
 
-/// A store whose disk does as it is told, and all of whose work is done in turn.
+/// A store on a simulated disk, with all its work running on one thread.
 struct Process<'a> {
     store: Store,
     disk: &'a SimulatedDisk,
@@ -31,7 +32,7 @@ impl<'a> Process<'a> {
         keys.for_each(|key| self.runtime.block_on(holds(&self.store, SMALL, key, 100)));
     }
 
-    /// How many files have this in their names.
+    /// Counts the files whose names contain `part`.
     fn count(&self, part: &str) -> usize {
         self.disk.image().paths().filter(|path| path.to_str().unwrap().contains(part)).count()
     }
@@ -57,8 +58,8 @@ fn begin_fill(store: &Process<'_>) -> Result<(), StoreError> {
     store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0).map(drop)
 }
 
-/// Does `work` after `before`, killed before each of its changes in turn; `judge` sees what the next start finds, and
-/// whether the work was done.
+/// Runs `before` and then `work`, killing the process before each disk change of `work` in turn. `judge` gets
+/// the restarted store and whether `work` succeeded.
 fn killed_everywhere(
     before: impl Fn(&Process<'_>),
     work: impl Fn(&Process<'_>) -> Result<(), StoreError>,
@@ -86,7 +87,7 @@ fn killed_everywhere(
     }
 }
 
-/// A creation of which a call fails, in a process that lives on and is told again.
+/// A setup step: a creation that fails on one disk call, in a process that keeps running.
 fn after_a_failed_try(calls_before: u64) -> impl Fn(&Process<'_>) {
     move |process| {
         process.disk.fail_after(calls_before, Failure::Io);
@@ -106,7 +107,7 @@ fn a_replica_knows_of_the_others_wherever_its_making_is_cut_short() {
                     assert!(!state.filling && state.sealed.is_none(), "{when}");
                 }
             }
-            // A master says it again.
+            // The master repeats the command.
             create(store).unwrap();
             assert_eq!(store.state(SMALL).unwrap().members, members(), "{when}");
         });
@@ -130,7 +131,7 @@ fn a_volume_to_be_filled_vouches_for_nothing_wherever_its_making_is_cut_short() 
     }
 }
 
-/// A replica of an earlier epoch with needles, sealed or not.
+/// A setup step: a replica with needles and an earlier epoch, optionally sealed.
 fn with_a_replica(sealed: bool) -> impl Fn(&Process<'_>) {
     move |store| {
         store.create_replica(SMALL, EPOCH, SizeClass::Small, &members()[..2]).unwrap();
@@ -139,7 +140,7 @@ fn with_a_replica(sealed: bool) -> impl Fn(&Process<'_>) {
         assert!(answers.iter().all(Result::is_ok));
         if sealed {
             store.seal(SMALL, EARLIER).unwrap();
-            // Those calls come before, not among those that are counted.
+            // Finish the seal's disk calls now, so that they are not counted as crash points.
             wait_until_cut(store, SMALL);
         }
     }
@@ -163,13 +164,13 @@ fn a_replica_never_looks_filled_before_it_is() {
     }
 }
 
-/// A sealed replica with a damaged needle, which can't be written to for that.
+/// A sealed replica that is read-only after a failed sync.
 fn with_a_damaged_replica(store: &Process<'_>) {
     with_a_replica(true)(store);
     store.volume(SMALL).unwrap().fail("a sync failed");
 }
 
-/// All of it anew, but for one needle that nobody has.
+/// Rebuilds the volume with all needles except one that no source has.
 fn rebuild(store: &Process<'_>) -> Result<(), StoreError> {
     let Ok(Begun::Anew) = store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0) else {
         return Err(StoreError::Closed(SMALL));
@@ -205,7 +206,7 @@ fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one_wherever_it_is_cut_
     });
 }
 
-/// A sealed replica of which half was deleted since.
+/// A sealed replica with half of its needles deleted.
 fn with_garbage(store: &Process<'_>) {
     with_a_replica(true)(store);
     assert_eq!(store.delete(SMALL, (0..10).map(|key| (NeedleKey(key), Cookie(1))).collect()).unwrap(), 10);
@@ -238,7 +239,7 @@ fn a_compacted_volume_is_the_old_one_or_the_new_one_wherever_it_is_cut_short() {
             assert!(!is_done || info.garbage_bytes == 0, "{when}");
             assert_eq!(info.needles, 10, "{when}");
             store.holds(10..20);
-            // Nothing of the old file is needed any more, whatever the volume has lost before.
+            // The old file is not kept after a compaction, even if the volume was incomplete.
             assert_eq!((store.count(".anew."), store.count(".replaced-")), (0, 0), "{when}");
             compact(store, SMALL).unwrap();
             assert_eq!(store.infos()[0].garbage_bytes, 0, "{when}");
@@ -250,7 +251,7 @@ fn a_compacted_volume_is_the_old_one_or_the_new_one_wherever_it_is_cut_short() {
 fn an_empty_volume_is_there_or_gone_wherever_its_removal_is_cut_short() {
     let remove = |store: &Process<'_>| match store.remove_blank(SMALL)? {
         true => Ok(()),
-        // Its file could not be cut or synced: who knows what is in it.
+        // Truncating or syncing the file failed, so it no longer counts as empty.
         false => Err(StoreError::Closed(SMALL)),
     };
     killed_everywhere(
@@ -260,7 +261,7 @@ fn an_empty_volume_is_there_or_gone_wherever_its_removal_is_cut_short() {
             if let Some(state) = store.state(SMALL) {
                 assert!(!is_done && state.members == members(), "{when}: {state:?}");
             }
-            // A master says it again.
+            // The master repeats the command.
             store.remove_blank(SMALL).unwrap();
             assert!(store.state(SMALL).is_none(), "{when}");
             assert_eq!(store.count("7.vol"), 0, "{when}");

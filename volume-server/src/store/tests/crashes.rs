@@ -1,9 +1,9 @@
-//! Files as crashes and bad disks leave them.
+//! Tests recovery from files left by crashes and faulty disks.
 
 use super::*;
 
-/// A directory whose volumes hold needles 0..4 in batches of their own and then 10, 11 and 12 in one last batch; and where
-/// that begins.
+/// Builds a directory whose volume holds needles 0 to 3 in separate batches, and needles 10, 11 and 12 in a
+/// last batch. Also returns the start and end of that batch.
 async fn prepared(volume: VolumeId) -> (tempfile::TempDir, u64, u64) {
     let (dir, store) = fresh();
     for key in 0..4 {
@@ -33,7 +33,7 @@ async fn a_file_cut_at_every_byte_of_the_last_batch_keeps_the_rest_and_goes_on()
             for key in 0..4 {
                 holds(&store, volume, key, 90 + key as usize).await;
             }
-            // What was torn is kept aside, byte for byte up to its zeros, and is gone from the volume.
+            // The torn tail is removed from the volume and quarantined byte for byte, without trailing zeros.
             let kept = files_like(copy.path(), "torn");
             let own_end = end_of(&store, volume);
             assert!(own_end >= last && own_end <= end);
@@ -49,7 +49,8 @@ async fn a_file_cut_at_every_byte_of_the_last_batch_keeps_the_rest_and_goes_on()
             let store = open(copy.path());
             holds(&store, volume, 3, 93).await;
             holds(&store, volume, 20, 500).await;
-            // Whether what was cut had been acknowledged can't be told, so it is not called absent, ever after.
+            // The truncated records may have been acknowledged, so their needles are never reported as
+            // absent.
             let unknown = store.read(volume, NeedleKey(12), Cookie(1)).await;
             match unknown {
                 Ok(_) | Err(ReadError::Absent(_)) => assert!(kept.is_empty(), "cut at {cut}"),
@@ -71,7 +72,7 @@ async fn flipped_bits_are_found_and_nothing_synced_is_cut() {
     let path = vol(dir.path(), SMALL);
     let whole = std::fs::read(&path).unwrap();
     let keys = || (0..4).map(|k| (k, 90 + k as usize)).chain([(10, 60), (11, 0), (12, 30)]);
-    // Every bit is hay_needle's test; here each third byte has one flipped, over files and openings.
+    // hay_needle's tests flip every bit. This one uses real files, so it flips one bit in every third byte.
     let chosen = |bit: &usize| {
         bit % 8 == (bit / 24) % 8
             && if *bit < 4096 * 8 { bit / 8 % 509 == 30 } else { (bit / 8).is_multiple_of(3) }
@@ -86,13 +87,13 @@ async fn flipped_bits_are_found_and_nothing_synced_is_cut() {
         for (key, len) in keys() {
             match store.read(SMALL, NeedleKey(key), Cookie(1)).await {
                 Ok(found) => assert!(found.data == data(key, len), "bit {bit}: wrong bytes"),
-                // All were acknowledged: to say that one was never there would be a lie.
+                // All of these needles were acknowledged, so none may be reported as absent.
                 Err(ReadError::Corrupt { .. } | ReadError::Broken { .. } | ReadError::Lost(_)) => {}
                 Err(error) => panic!("bit {bit}: {error}"),
             }
         }
         if at < 4096 {
-            // What it says the state file says, too.
+            // The superblock is reconstructed from the state file.
             assert!(store.broken().is_empty() && read_only(&store, SMALL).is_some(), "bit {bit}");
         } else if at < last {
             assert!(read_only(&store, SMALL).is_some(), "bit {bit} is below the synced length");
@@ -105,7 +106,7 @@ async fn flipped_bits_are_found_and_nothing_synced_is_cut() {
         for left in ["torn", "00000007.state", "checkpoint", "scrub"] {
             files_like(dir.path(), left).iter().for_each(|p| std::fs::remove_file(p).unwrap());
         }
-        // An index on disk would stand for the records, as a checkpoint does. There is none where it is in memory.
+        // Delete any on-disk index too. Like a checkpoint, it would keep the records from being replayed.
         files_like(dir.path(), "index.").iter().for_each(|p| std::fs::remove_dir_all(p).unwrap());
         let block = hay_needle::Superblock::decode(&whole).unwrap();
         std::fs::write(dir.path().join("00000007.state"), super::recover::first_state(&block).encode())
@@ -127,7 +128,7 @@ async fn the_last_batch_of_a_cleanly_closed_or_sealed_volume_is_never_torn() {
         let path = vol(dir.path(), SMALL);
         let bytes = std::fs::read(&path).unwrap();
         if sealed {
-            // The state file alone says it, too.
+            // The state file alone also records the synced length.
             std::fs::remove_file(dir.path().join("00000007.checkpoint")).unwrap();
         }
         std::fs::write(&path, &bytes[..end as usize - 20]).unwrap();
@@ -144,7 +145,7 @@ async fn a_crash_in_the_middle_of_recovery_is_recovered_from() {
     let path = vol(dir.path(), LARGE);
     let whole = std::fs::read(&path).unwrap();
     std::fs::write(&path, &whole[..end as usize - 5]).unwrap();
-    // Set aside, not yet cut.
+    // Simulate a crash after the tail was quarantined but before it was truncated.
     std::fs::write(dir.path().join(format!("00000008.torn-{}", end - 72)), b"earlier").unwrap();
     let store = open(dir.path());
     assert_eq!(files_like(dir.path(), "torn").len(), 2, "what an earlier try kept is not overwritten");

@@ -1,6 +1,6 @@
-//! A disk that fails as it is told. Fault model: a call of one kind, on files whose name ends so, fails from its nth time on
-//! or once; a failing write may have written some of its bytes; a failing sync leaves everything as it is. Calls of one kind
-//! may also be held until they are let go.
+//! A disk with fault injection. Fault model: calls of one kind, on files with a given name suffix, fail once
+//! or every time. A failing write may have written some of its bytes, and a failing sync changes nothing.
+//! Calls of one kind can also be blocked until released.
 
 use std::io;
 use std::ops::Range;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, RealDisk, Space};
 use parking_lot::{Condvar, Mutex};
 
-/// The machine's own file system, without syncs. A killed process loses nothing that it wrote, and a test loses no power: it could
-/// not tell. Most of its time would go there. What syncs are for, the simulated disk shows.
+/// The real file system without syncs, which would take most of the test time. These tests cannot observe the
+/// difference, because killing a process loses none of its writes. The simulated disk covers power loss.
 #[derive(Clone, Copy)]
 pub(crate) struct UnsyncedDisk;
 
@@ -114,13 +114,13 @@ pub(crate) struct Fault {
 struct Plan {
     faults: Vec<Fault>,
     calls: Vec<(Call, PathBuf)>,
-    /// The largest single read, and the bytes of all.
+    /// The size of the largest read, and the total bytes read.
     reads: (usize, usize),
     free: Option<u64>,
     held: Option<(Call, &'static str)>,
-    /// Changes of names until one that fails.
+    /// The number of directory operations that succeed before one fails.
     names_left: Option<usize>,
-    /// A part of such files can't be read.
+    /// A file name suffix, and the byte range that is unreadable in those files.
     unreadable: Option<(&'static str, Range<u64>)>,
 }
 
@@ -128,12 +128,12 @@ struct Plan {
 pub(crate) struct FaultyDisk(Arc<Mutex<Plan>>, Arc<Condvar>);
 
 impl FaultyDisk {
-    /// Such calls wait from now on.
+    /// Blocks matching calls until `let_go`.
     pub fn hold(&self, call: Call, ends_with: &'static str) {
         self.0.lock().held = Some((call, ends_with));
     }
 
-    /// They go on.
+    /// Releases the blocked calls.
     pub fn let_go(&self) {
         self.0.lock().held = None;
         self.1.notify_all();
@@ -147,12 +147,12 @@ impl FaultyDisk {
         self.0.lock().faults.clear();
     }
 
-    /// After so many others one call that renames or removes a file, or syncs a directory, fails.
+    /// Fails one rename, removal or directory sync, after `others` of them succeed.
     pub fn fail_names_after(&self, others: usize) {
         self.0.lock().names_left = Some(others);
     }
 
-    /// Whether that is still to come.
+    /// Whether that failure is still pending.
     pub fn will_fail_names(&self) -> bool {
         self.0.lock().names_left.is_some()
     }
@@ -172,12 +172,12 @@ impl FaultyDisk {
         }
     }
 
-    /// Reads of such files get as far as that part, and no further.
+    /// Makes a byte range of the matching files unreadable. Reads stop short before it.
     pub fn lose(&self, ends_with: &'static str, part: Range<u64>) {
         self.0.lock().unreadable = Some((ends_with, part));
     }
 
-    /// How much of a read comes.
+    /// Returns how many bytes of a read succeed.
     fn readable(&self, path: &Path, offset: u64, len: usize) -> io::Result<usize> {
         match &self.0.lock().unreadable {
             Some((ends_with, lost)) if path.to_str().unwrap().ends_with(ends_with) => match offset {
@@ -193,7 +193,7 @@ impl FaultyDisk {
         self.0.lock().free = Some(free);
     }
 
-    /// All calls on such files, in order, reads apart.
+    /// All calls on the matching files except reads, in order.
     pub fn changes(&self, ends_with: &str) -> Vec<Call> {
         let plan = self.0.lock();
         let of_file = plan.calls.iter().filter(|(_, p)| p.to_str().unwrap().ends_with(ends_with));
@@ -209,7 +209,7 @@ impl FaultyDisk {
             .count()
     }
 
-    /// The largest read since the last call, and the bytes of all.
+    /// Returns and resets the size of the largest read and the total bytes read.
     pub fn reads(&self) -> (usize, usize) {
         std::mem::take(&mut self.0.lock().reads)
     }
@@ -256,7 +256,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn try_read_cached(&self, _: &mut [u8], _: u64) -> io::Result<Option<usize>> {
-        // The other path than the real disk takes in these tests.
+        // Always miss the cache, to exercise the path that tests on the real disk do not take.
         Ok(None)
     }
 

@@ -1,4 +1,5 @@
-//! What users of other stores have lost data to, where no other test stands for it. docs/testing.md has the whole table.
+//! Data-loss bugs known from other storage systems that no other test covers. docs/testing.md has the full
+//! table.
 
 use std::fs;
 
@@ -7,7 +8,8 @@ use hay_needle::SUPERBLOCK_BYTES;
 use super::checks::newer;
 use super::*;
 
-/// A directory whose volume 7 holds five needles, and `more`; sealed, and some deleted since.
+/// Builds a directory whose volume 7 holds five needles plus `more`. It is sealed, and then the needles in
+/// `deleted` are deleted.
 async fn written(seed: u64, more: &[u128], deleted: &[u128]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let (clock, random) = (SystemClock::shared(), SeededRandom::shared(seed));
@@ -24,7 +26,7 @@ async fn written(seed: u64, more: &[u128], deleted: &[u128]) -> tempfile::TempDi
     dir
 }
 
-/// Shards of several generations of one volume were put together there, and gave other bytes.
+/// Another system combined shards from different generations of a volume and returned wrong bytes.
 #[tokio::test]
 async fn files_of_two_writings_of_a_volume_are_never_taken_together() {
     let (one, other) = (written(1, &[], &[]).await, written(2, &[9], &[0, 1]).await);
@@ -47,7 +49,7 @@ async fn files_of_two_writings_of_a_volume_are_never_taken_together() {
     }
 }
 
-/// Where replicas differed, nobody there could tell whether a needle had been deleted or lost.
+/// When replicas differed, another system could not tell whether a needle was deleted or lost.
 #[tokio::test]
 async fn only_a_replica_that_knows_all_its_needles_calls_one_absent() {
     let (dir, store) = fresh();
@@ -57,7 +59,7 @@ async fn only_a_replica_that_knows_all_its_needles_calls_one_absent() {
     assert_eq!(store.delete(LARGE, vec![(NeedleKey(1), Cookie(1))]).unwrap(), 1);
     put(&store, LARGE, 4, 100).await.unwrap();
     let other = crash_copy(dir.path());
-    // The header of needle 2 of the other replica: markers and records of two batches stand before it.
+    // Corrupt the header of needle 2 on the other replica. Two batches and its own batch header precede it.
     let path = vol(other.path(), LARGE);
     let mut bytes = fs::read(&path).unwrap();
     bytes[SUPERBLOCK_BYTES + 2 * (32 + hay_needle::record_len(100) as usize) + 32 + 9] ^= 1;
@@ -76,7 +78,8 @@ async fn only_a_replica_that_knows_all_its_needles_calls_one_absent() {
     }
 }
 
-/// Shards were deleted there at a start, as leftovers of a conversion whose source was gone: they were the only copy.
+/// Another system's startup deleted shards as leftovers of a conversion, although their source was gone and
+/// they were the only copy.
 #[tokio::test]
 async fn a_start_deletes_no_copy_whose_source_is_gone() {
     let (dir, store) = fresh();
@@ -104,7 +107,7 @@ async fn a_start_deletes_no_copy_whose_source_is_gone() {
         store.close();
         assert!(fs::read(&written).unwrap() == bytes);
     }
-    // Nor is the volume made anew beside it where an inventory was, without it.
+    // Even if the inventory omits the volume, it is not recreated beside that file.
     let inventory = copy.path().join("inventory");
     let body = "haystore volumes 1\n8\n";
     fs::write(&inventory, format!("{body}crc32c {:08x}\n", crc32c::crc32c(body.as_bytes()))).unwrap();
@@ -112,7 +115,7 @@ async fn a_start_deletes_no_copy_whose_source_is_gone() {
     assert!(store.create(SMALL, Epoch(9), SizeClass::Small).is_err() && written.exists());
     store.close();
     drop(store);
-    // With its source it is a leftover again.
+    // Once the old file is restored, the partial copy is an ordinary leftover.
     fs::copy(vol(dir.path(), SMALL), vol(copy.path(), SMALL)).unwrap();
     let store = open(copy.path());
     assert!(!written.exists());
@@ -133,7 +136,7 @@ async fn files_of_a_newer_format_are_refused_and_stay_as_they_are() {
         let bytes = fs::read(copy.path().join(&name)).unwrap();
         let opened = try_open(config(copy.path()), RealDisk::shared());
         match (ending, opened) {
-            // It may be all of this server's volumes that a newer program has written.
+            // Startup fails, because a newer program may have written all of this server's volumes.
             ("vol", Err(error)) => {
                 let said = error.to_string();
                 assert!(said.contains(&name) && said.contains("newer than this program"), "{said}");

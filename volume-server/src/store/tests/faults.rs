@@ -1,4 +1,4 @@
-//! Full and failing disks.
+//! Tests full and failing disks.
 
 use std::io::ErrorKind;
 
@@ -29,12 +29,12 @@ async fn a_full_disk_refuses_undoes_and_goes_on() {
             assert_eq!(answers, [Err(AppendError::StorageFull), Err(AppendError::StorageFull)]);
             assert!(matches!(store.read(volume, NeedleKey(2), Cookie(1)).await, Err(ReadError::Absent(_))));
             assert_eq!((end_of(&store, volume), read_only(&store, volume)), (end, None));
-            // A crash now finds nothing to set aside.
+            // A crash at this point leaves no torn tail.
             let copy = crash_copy(dir.path());
             let copied = open(copy.path());
             assert_eq!((end_of(&copied, volume), read_only(&copied, volume)), (end, None));
             assert!(files_like(copy.path(), "torn").is_empty());
-            // Refused without a try until the disk was looked at again; then all goes on.
+            // Appends are rejected without trying until free space is refreshed. Then they succeed again.
             disk.heal();
             assert_eq!(put(&store, LARGE, 4, 10).await, Err(AppendError::StorageFull));
             store.refresh_space();
@@ -59,9 +59,9 @@ async fn the_reserve_refuses_before_the_disk_is_full_and_lets_go_again() {
     store.refresh_space();
     assert!(store.has_room());
     put(&store, LARGE, 1, 5000).await.unwrap();
-    // Counted down without asking: the second does not fit any more.
+    // Free space is decremented without querying the disk, so the second append does not fit.
     assert_eq!(put(&store, LARGE, 2, 5000).await, Err(AppendError::StorageFull));
-    // What was written since the start takes no room once more.
+    // Bytes written earlier are not counted against the free space again.
     disk.set_free((1 << 30) + 5_100);
     store.refresh_space();
     put(&store, LARGE, 3, 5000).await.unwrap();
@@ -97,7 +97,7 @@ async fn after_a_failed_sync_it_is_read_only_for_good_and_never_synced_again() {
     store.close();
     assert_eq!(disk.count(Call::Sync, "8.vol"), syncs, "not synced again, at the end neither");
     drop(store);
-    // A restart does not make it good.
+    // The volume stays read-only after a restart.
     let store = open(dir.path());
     assert!(read_only(&store, LARGE).unwrap().contains("sync failed"));
     assert!(matches!(put(&store, LARGE, 11, 10).await, Err(AppendError::ReadOnly { .. })));
@@ -199,7 +199,7 @@ async fn what_a_killed_process_wrote_is_written_again_and_synced_before_it_is_re
         let store = try_open(config(copy.path()), Arc::new(disk.clone())).unwrap();
         let changes = disk.changes("8.vol");
         if torn {
-            // Nothing of the last batch is left but its marker.
+            // Only the header of the last batch is left.
             assert_eq!(changes, [Call::SetLen, Call::Write, Call::Sync]);
         } else {
             assert_eq!(changes, [Call::Write, Call::Sync]);
@@ -209,7 +209,7 @@ async fn what_a_killed_process_wrote_is_written_again_and_synced_before_it_is_re
         }
         store.close();
         drop(store);
-        // After a clean end there is nothing to do.
+        // After a clean shutdown, startup writes nothing.
         let disk = FaultyDisk::default();
         let store = try_open(config(copy.path()), Arc::new(disk.clone())).unwrap();
         assert_eq!(disk.changes("8.vol"), []);
@@ -292,7 +292,7 @@ async fn a_file_that_cannot_be_read_stops_no_other_volume() {
         }
         store.close();
         drop(store);
-        // It was the disk, not the volume.
+        // The fault was the disk's, so the volume opens normally afterwards.
         let store = open(dir.path());
         holds(&store, SMALL, 4, 100).await;
         assert_eq!(read_only(&store, SMALL), None);
@@ -311,7 +311,7 @@ async fn a_creation_that_is_repeated_and_cut_short_anywhere_can_be_repeated_agai
         ..EVERY_TIME
     });
     assert!(store.create(new, EPOCH, SizeClass::Small).is_err());
-    // The state of the second try, the data of the first.
+    // Leave the state file of the second attempt with the data file of the first.
     disk.set(Fault {
         call: Call::Publish,
         ends_with: "9.vol",
@@ -343,12 +343,12 @@ async fn durability_async_syncs_though_appends_never_pause() {
         put(&store, LARGE, key, 100).await.unwrap();
         clock.advance(crate::limits::ASYNC_SYNC_EVERY * 6 / 10);
     }
-    // Every second, or third where the appender saw the clock late.
+    // Every second append is synced, or every third if the appender sees the clock late.
     let syncs = disk.count(Call::Sync, "8.vol");
     assert!((3..=10).contains(&syncs), "{syncs} syncs");
 }
 
-/// Until a thread of the store has come to such a call.
+/// Waits until a thread of the store has made a matching call.
 pub(super) fn wait_for(disk: &FaultyDisk, call: Call, ends_with: &str) {
     while disk.count(call, ends_with) == 0 {
         std::thread::yield_now();
@@ -371,7 +371,7 @@ async fn a_seal_is_answered_before_the_file_is_cut_and_nobody_writes_to_it_until
         let more = NewNeedle::new(Epoch(5), NeedleKey(10), Cookie(1), 2, vec![data(10, 1000)], None);
         block_on(own.fill(SMALL, vec![more.unwrap()]))
     });
-    // Time enough for one that does not wait.
+    // Long enough for a fill that wrongly does not wait for the truncation.
     std::thread::sleep(std::time::Duration::from_millis(100));
     disk.let_go();
     assert_eq!(filling.join().unwrap(), [Ok(())]);
@@ -392,7 +392,7 @@ async fn a_seal_that_a_disk_can_not_persist_is_seen_by_the_masters() {
     disk.set(Fault { call: Call::Publish, ends_with: "7.state", kind: ErrorKind::Other, ..EVERY_TIME });
     assert!(store.seal(SMALL, Epoch(8)).is_err());
     assert!(read_only(&store, SMALL).unwrap().contains("seal could not be persisted"));
-    // A full disk passes.
+    // A full disk is transient, so the volume does not become read-only.
     disk.set(Fault { call: Call::Publish, ends_with: "8.state", ..EVERY_TIME });
     assert!(store.seal(LARGE, Epoch(8)).is_err());
     assert_eq!(read_only(&store, LARGE), None);
@@ -416,7 +416,7 @@ async fn a_copy_written_anew_whose_sync_failed_does_not_take_the_old_ones_place(
     disk.heal();
     store.close();
     drop(store);
-    // Nor at the next start, whatever its own state says.
+    // The next startup does not switch to it either.
     let store = open(dir.path());
     assert_eq!(store.state(SMALL).unwrap().epoch, EPOCH);
     holds(&store, SMALL, 1, 3000).await;

@@ -1,4 +1,4 @@
-//! Volumes that are completed where they are, what can't be done with them, and what is deleted.
+//! Tests in-place fills, the fills that are rejected, and deletes.
 
 use std::io::ErrorKind;
 
@@ -89,7 +89,7 @@ async fn a_copy_is_completed_only_where_there_is_room_for_what_it_lacks() {
     for (free, lacking, fits) in [
         (FILL_ROOM_LEFT_BYTES + 19_999, 20_000, false),
         (FILL_ROOM_LEFT_BYTES + 20_000, 20_000, true),
-        // What it has it may always keep.
+        // A fill with nothing to copy needs no free space.
         (0, 0, true),
     ] {
         disk.set_free(GIB + free);
@@ -158,10 +158,10 @@ async fn a_delete_calls_nothing_absent_that_may_be_lost() {
     }
 }
 
-/// The journal holds two batches of a marker and a tombstone, 32 bytes each.
+/// The journal holds two batches, each a 32-byte header and a 32-byte tombstone.
 #[tokio::test]
 async fn a_volume_whose_tombstones_are_damaged_says_so() {
-    // The last write may have been cut short, as far as anybody can tell.
+    // Corruption in the last batch is indistinguishable from a torn write.
     for (flipped, back, is_told) in [(40, 0, true), (100, 1, false)] {
         let (dir, store) = sealed().await;
         for key in 0..2 {

@@ -1,7 +1,7 @@
-//! Directories that a released format was written in: every later version opens and reads them.
+//! Fixture directories in each released format, which every later version must open and read.
 //!
-//! They are made by `HAY_FIXTURE=DIR cargo test -p hay-volume-server fixtures`, with a clock that stands and a seed. A change of the format
-//! gets a directory of its own beside those that are there; none of these is ever changed.
+//! Generate one with `HAY_FIXTURE=DIR cargo test -p hay-volume-server fixtures`, which uses a manual clock
+//! and a fixed seed. A format change gets a new directory. Existing ones never change.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,20 +12,20 @@ use hay_common::model::VolumeState;
 use super::*;
 
 const MADE_MS: u64 = 1_700_000_000_000;
-/// What `write` makes.
+/// The fixture that `write` reproduces.
 const NEWEST: &str = "volumes-2";
 
-/// Beside the usual ones: a volume of small contents that is not sealed.
+/// An additional volume of small contents that is not sealed.
 const OPEN: VolumeId = VolumeId(9);
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures").join(name)
 }
 
-/// (volume, key, length) of the needles that are there: one without data, and one of two blocks.
+/// The volume, key and length of each live needle. One is empty, and one spans two blocks.
 const NEEDLES: &[(VolumeId, u128, usize)] =
     &[(SMALL, 0, 0), (SMALL, 1, 1), (SMALL, 3, 300), (LARGE, 4, 65_537), (LARGE, 5, 7), (OPEN, 6, 64)];
-/// Those that were deleted: after the seal, and before one.
+/// The deleted needles: one in a sealed volume and one in a writable one.
 const DELETED: &[(VolumeId, u128, usize)] = &[(SMALL, 2, 8), (LARGE, 7, 100)];
 
 async fn write(dir: &Path) {
@@ -70,12 +70,12 @@ async fn read(dir: &Path) {
         let gone = store.read(*volume, NeedleKey(*key), Cookie(1)).await;
         assert!(matches!(gone, Err(ReadError::Absent(_))), "{gone:?}");
     }
-    // And it goes on.
+    // The store also accepts new appends.
     put(&store, OPEN, 100, 5000).await.unwrap();
     holds(&store, OPEN, 100, 5000).await;
 }
 
-/// All files but the lock. How far zeros reach ahead is a matter of time.
+/// Reads all files except the lock. Trailing zeros are stripped, because their extent depends on timing.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let names = RealDisk.read_dir(dir).unwrap().into_iter().filter(|name| name != Path::new("lock"));
     let content = |name: &Path| {
@@ -89,12 +89,12 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[tokio::test]
 async fn every_released_format_is_read() {
-    // Whole stores stand there, too: `cli/src/tests/fixtures.rs` opens them.
+    // The directory also holds complete stores, which `cli/src/tests/fixtures.rs` opens.
     let is_ours = |name: &PathBuf| name.to_string_lossy().starts_with("volumes-");
     for name in RealDisk.read_dir(&fixture("")).unwrap().into_iter().filter(is_ours) {
         let copies = [(); 2].map(|()| crash_copy(&fixture("").join(&name)));
         read(copies[0].path()).await;
-        // Without what only spares time.
+        // Read it again without the checkpoints, which are only an optimization.
         for checkpoint in files_like(copies[1].path(), ".checkpoint") {
             fs::remove_file(checkpoint).unwrap();
         }

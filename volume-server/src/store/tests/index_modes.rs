@@ -1,4 +1,5 @@
-//! The needle index on disk: the store is the same with it, it takes little memory, and whatever becomes of its files costs no needle.
+//! Tests the on-disk needle index: the store behaves the same, memory use stays low, and no damage to the
+//! index files loses a needle.
 
 use std::process::Command;
 
@@ -20,7 +21,7 @@ fn name(mode: IndexMode) -> &'static str {
     }
 }
 
-/// Where the index of a store is.
+/// The directory of a store's index database.
 fn index(store: &Path, mode: IndexMode) -> PathBuf {
     store.join(format!("index.{}", name(mode)))
 }
@@ -36,7 +37,7 @@ fn with(mode: IndexMode, dir: &Path) -> Store {
     try_open(StoreConfig { needle_index: mode, ..config(dir) }, Arc::new(UnsyncedDisk)).unwrap()
 }
 
-/// Runs tests of this program in a process of its own, whose stores have their index on disk.
+/// Runs tests of this binary in a child process whose stores use an on-disk index.
 fn run(mode: IndexMode, tests: &[&str], settings: &[(&str, &str)]) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(tests).env(INDEX, name(mode)).envs(settings.iter().copied());
@@ -61,7 +62,8 @@ fn is_the_same(mode: IndexMode) {
         ["plain", "compactions", "rebuilds", "scrubs", "fills", "crashes", "model", "elsewhere", "killed"];
     let modules = modules.map(|module| format!("store::tests::{module}::"));
     let mut tests: Vec<_> = modules.iter().map(String::as_str).collect();
-    // They look at the files of an index that is in memory, or at every byte, which takes longer where each start opens an engine.
+    // Skip tests that inspect checkpoint files, or that restart once per byte, which is slow when each
+    // startup opens a database.
     for other in [
         "a_clean_end_leaves_a_checkpoint",
         "checkpoints_are_written_while",
@@ -70,7 +72,7 @@ fn is_the_same(mode: IndexMode) {
         "files_of_a_newer_format",
         "files_of_two_writings",
         "a_file_cut_at_every_byte",
-        // It goes through the kinds of index by itself.
+        // This test covers the index types itself.
         "killed::points",
     ] {
         tests.extend(["--skip", other]);
@@ -85,7 +87,7 @@ async fn fill(store: &Store, keys: std::ops::Range<u128>) {
     }
 }
 
-/// Some needles are deleted in the volume's file, and some after its seal.
+/// Writes a volume with some needles deleted before its seal and some after.
 async fn written(store: &Store) {
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
     fill(store, 0..NEEDLES).await;
@@ -120,7 +122,7 @@ async fn an_index_is_taken_over_when_the_server_has_another_kind() {
     written(&store).await;
     store.close();
     drop(store);
-    // A start that reads the file again finds that.
+    // Corrupt a record, which a startup would notice if it replayed the file.
     let mut bytes = std::fs::read(vol(dir.path(), SMALL)).unwrap();
     bytes[hay_needle::SUPERBLOCK_BYTES] ^= 1;
     std::fs::write(vol(dir.path(), SMALL), bytes).unwrap();
@@ -183,13 +185,13 @@ async fn outlives_damage(mode: IndexMode) {
     written(&store).await;
     store.close();
     drop(store);
-    // Its log becomes a table.
+    // Reopening turns the database's log into a table.
     drop(with(mode, dir.path()));
     let mut met = 0;
     for name in RealDisk.read_dir(&index(dir.path(), mode)).unwrap() {
         let len = std::fs::metadata(index(dir.path(), mode).join(&name)).unwrap().len() as usize;
         if name.to_str().unwrap().starts_with("LO") {
-            // Text, and a lock.
+            // Skip the text log and the lock file.
             continue;
         }
         for at in (0..len).step_by(len / 4 + 1) {
@@ -213,7 +215,7 @@ async fn outlives_damage(mode: IndexMode) {
     assert!(met > 0);
 }
 
-/// Every so many are looked at.
+/// Checks the needle count and a sample of the needles.
 async fn has_all(store: &Store, keys: std::ops::Range<u128>) {
     assert_eq!(store.infos()[0].needles, (keys.end - keys.start) as u64);
     for key in keys.step_by(7) {
@@ -234,7 +236,7 @@ async fn goes_in_parts(mode: IndexMode) {
     let store = with(IndexMode::Memory, dir.path());
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
     fill(&store, 0..MANY).await;
-    // Killed, so that there is no checkpoint: all of the file is replayed.
+    // After a kill there is no checkpoint, so the whole file is replayed.
     let left = crash_copy(dir.path());
     let store = with(mode, left.path());
     has_all(&store, 0..MANY).await;
@@ -242,7 +244,7 @@ async fn goes_in_parts(mode: IndexMode) {
     store.close();
     drop(store);
 
-    // Killed on the way: some rows, and none that vouches for them.
+    // Simulate a kill during the load: some rows exist, but no header row.
     let engine = engine(left.path(), mode);
     let rows = engine.scan(&[], &[0xff; 32], MANY as usize).unwrap();
     engine.delete_range(&rows[0].0, &rows[MANY as usize / 2].0).unwrap();
@@ -288,7 +290,7 @@ async fn is_checked(mode: IndexMode) {
     is_whole(&with(mode, dir.path())).await;
 }
 
-/// Alone in its process: see below.
+/// Runs alone in a child process of `many_needles_take_little_memory`.
 #[tokio::test]
 async fn what_needles_take() {
     let Ok(count) = std::env::var("HAY_NEEDLES_ALONE") else { return };
@@ -315,7 +317,7 @@ async fn what_needles_take() {
 fn many_needles_take_little_memory() {
     let count = std::env::var("HAY_NEEDLES").unwrap_or_else(|_| "1000000".to_owned());
     let test = "store::tests::index_modes::what_needles_take";
-    // The allocator as `hay` sets it.
+    // Use the same allocator settings as `hay`.
     for mode in ON_DISK {
         run(
             mode,

@@ -1,4 +1,5 @@
-//! A volume that is filled to its last offset: 32 GiB, all but the end of which is a hole that a checkpoint covers.
+//! Tests a volume filled to its maximum size of 32 GiB. All but its end is a sparse hole that a checkpoint
+//! covers.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,11 +11,11 @@ use hay_needle::{HEADER_BYTES, record_len};
 use super::*;
 use crate::store::recover::read_checkpoint;
 
-/// What is left of the volume when it is opened.
+/// The space left in the volume when it is opened.
 const ROOM_BYTES: u64 = 300_000;
 const HEADER: u64 = HEADER_BYTES as u64;
 
-/// Makes the file of a closed volume so long that only so much room is left.
+/// Extends a closed volume's file so that only `ROOM_BYTES` are left.
 pub(crate) fn stretch(dir: &Path, volume: VolumeId) {
     let end = VOLUME_BYTES_MAX - ROOM_BYTES;
     let data = vol(dir, volume);
@@ -25,7 +26,7 @@ pub(crate) fn stretch(dir: &Path, volume: VolumeId) {
     fs::File::options().write(true).open(data).unwrap().set_len(end).unwrap();
 }
 
-/// As [`crash_copy`], but the volume is the same file: a copy would fill its hole.
+/// Like [`crash_copy`], but hard-links the volume's file, because a copy would fill the hole.
 fn linked(dir: &Path, volume: VolumeId) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for name in RealDisk.read_dir(dir).unwrap() {
@@ -38,7 +39,7 @@ fn linked(dir: &Path, volume: VolumeId) -> tempfile::TempDir {
     copy
 }
 
-/// The length of a needle whose record has so many bytes.
+/// The data length of a needle whose record has exactly this size.
 fn length_of(record: u64) -> usize {
     (0..record as u32).rev().find(|length| record_len(*length) == record).unwrap() as usize
 }
@@ -56,7 +57,7 @@ async fn a_volume_is_filled_to_its_last_offset_and_takes_nothing_more() {
         let room = |store: &Store| VOLUME_BYTES_MAX - end_of(store, volume);
         assert_eq!((room(&store), read_only(&store, volume)), (ROOM_BYTES, None));
         put(&store, volume, 2, 100_000).await.unwrap();
-        // All that is left then is a batch of one needle without data, at the last place where a record can be.
+        // Leave space only for a batch with one empty needle, at the last possible record offset.
         let most = length_of(room(&store) - 3 * HEADER);
         put(&store, volume, 3, most).await.unwrap();
         assert_eq!(room(&store), 2 * HEADER);
@@ -66,7 +67,7 @@ async fn a_volume_is_filled_to_its_last_offset_and_takes_nothing_more() {
         assert_eq!(put(&store, volume, 5, 0).await, Err(AppendError::Full(volume)));
         let needles = [(1, 5000), (2, 100_000), (3, most), (4, 0)];
 
-        // What a kill leaves is replayed behind the checkpoint.
+        // After a kill, the records after the checkpoint are replayed.
         let copy = linked(dir.path(), volume);
         let killed = open(copy.path());
         assert_eq!((room(&killed), read_only(&killed, volume)), (0, None));
@@ -80,7 +81,8 @@ async fn a_volume_is_filled_to_its_last_offset_and_takes_nothing_more() {
         }
         killed.close();
 
-        // Sealed, with a checkpoint of all 32 GiB, a small index, and a tombstone of the last place.
+        // Seal it, which checkpoints all 32 GiB and packs the index. Then delete the needle at the last
+        // offset.
         store.seal(volume, Epoch(4)).unwrap();
         wait_until_cut(&store, volume);
         assert_eq!(put(&store, volume, 5, 0).await, Err(AppendError::Sealed(volume)));

@@ -1,4 +1,4 @@
-//! The store over real files, over copies of them as a crash leaves them, and over a disk that fails.
+//! Tests of the store on real files, on copies that simulate a crash, and on a failing disk.
 
 mod checks;
 mod compactions;
@@ -41,7 +41,7 @@ pub(crate) fn cluster() -> ClusterId {
     ClusterId::from_random(5)
 }
 
-/// Names the index that the tests of the store have: see `index_modes`.
+/// The environment variable that selects the index type for these tests. See `index_modes`.
 const INDEX: &str = "HAY_TEST_INDEX";
 
 pub(crate) fn config(dir: &Path) -> StoreConfig {
@@ -63,7 +63,7 @@ pub(crate) fn open(dir: &Path) -> Store {
     try_open(config(dir), Arc::new(UnsyncedDisk)).unwrap()
 }
 
-/// A directory with one empty volume of each class, open.
+/// Opens a new store with one empty volume of each class.
 pub(crate) fn fresh() -> (tempfile::TempDir, Store) {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
@@ -72,7 +72,7 @@ pub(crate) fn fresh() -> (tempfile::TempDir, Store) {
     (dir, store)
 }
 
-/// Data that differ for each key, with runs of zeros.
+/// Data that differs for each key and contains runs of zeros.
 pub(crate) fn data(key: u128, len: usize) -> Bytes {
     (0..len).map(|i| if i % 50 < 20 { 0 } else { (key as usize + i) as u8 }).collect::<Vec<u8>>().into()
 }
@@ -91,7 +91,7 @@ pub(crate) async fn holds(store: &Store, volume: VolumeId, key: u128, len: usize
     assert!(found.data == data(key, len), "key {key} of {len} bytes differs");
 }
 
-/// The directory as another process would find it if this one were killed now.
+/// Copies the directory as a restart would find it if this process were killed now.
 pub(crate) fn crash_copy(dir: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir, copy.path());
@@ -107,7 +107,7 @@ fn copy_dir(from: &Path, to: &Path) {
             continue;
         }
         match std::fs::copy(from, to) {
-            // Published, or removed, since the names were read.
+            // The file was renamed or deleted after the directory was listed.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             copied => drop(copied.unwrap()),
         }
@@ -118,12 +118,12 @@ pub(crate) fn vol(dir: &Path, volume: VolumeId) -> PathBuf {
     dir.join(format!("{:08}.vol", volume.0))
 }
 
-/// A whole checkpoint, with right sums whatever it says.
+/// Encodes a checkpoint with valid checksums, whatever its contents.
 pub(crate) fn checkpoint_bytes(head: &Checkpoint, index: &Index) -> Vec<u8> {
     head.encode(index).unwrap()
 }
 
-/// The records of a volume's file, without the zeros behind them.
+/// The end of a volume's records, excluding the zero-filled space.
 pub(crate) fn end_of(store: &Store, volume: VolumeId) -> u64 {
     store.infos().iter().find(|i| i.id == volume).unwrap().size_bytes
 }
@@ -139,12 +139,12 @@ pub(crate) fn files_like(dir: &Path, part: &str) -> Vec<PathBuf> {
 
 pub(crate) type SharedStore = Arc<Store>;
 
-/// A seal is answered before its file is cut.
+/// Waits for the truncation after a seal, which is acknowledged earlier.
 pub(crate) fn wait_until_cut(store: &Store, volume: VolumeId) {
     drop(store.volume(volume).unwrap().sealing.lock());
 }
 
-/// Tells other threads that it is over, also where this one fails.
+/// Sets a stop flag for other threads on drop, even during a panic.
 pub(crate) struct Ends<'a>(pub &'a AtomicBool);
 
 impl Drop for Ends<'_> {
@@ -153,7 +153,7 @@ impl Drop for Ends<'_> {
     }
 }
 
-/// Does the steps of the compaction that is under way, as far as nobody else is needed.
+/// Runs the current compaction until it finishes or needs another replica.
 pub(crate) fn to_its_end(store: &Store) -> Result<Next, CompactError> {
     loop {
         match store.compact()?.next {
@@ -163,7 +163,7 @@ pub(crate) fn to_its_end(store: &Store) -> Result<Next, CompactError> {
     }
 }
 
-/// The same where nobody else has what is damaged. Gives the bytes that are free again, or says what is wrong.
+/// Finishes the current compaction without other replicas. Returns the bytes freed, or an error message.
 pub(crate) fn finish_compaction(store: &Store) -> Result<u64, String> {
     match to_its_end(store).map_err(|error| error.in_words())? {
         Next::Over(freed) => Ok(freed),
@@ -174,13 +174,13 @@ pub(crate) fn finish_compaction(store: &Store) -> Result<u64, String> {
     }
 }
 
-/// All of a compaction.
+/// Runs a whole compaction.
 pub(crate) fn compact(store: &Store, volume: VolumeId) -> Result<u64, String> {
     store.begin_compaction(volume).map_err(|error| error.in_words())?;
     finish_compaction(store)
 }
 
-/// For threads and for tests that are no tasks.
+/// Runs a future from a plain thread or a synchronous test.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
 }

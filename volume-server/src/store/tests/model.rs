@@ -1,4 +1,4 @@
-//! Random operations against a map that says what must be there.
+//! Random operations checked against a model of the store's contents.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// (volume, key) → bytes.
+/// Maps volume and key to the data length.
 type Model = BTreeMap<(VolumeId, u128), usize>;
 
 async fn matches(store: &Store, model: &Model, seed: u64) {
@@ -56,7 +56,7 @@ async fn whatever_happens_the_store_holds_what_it_acknowledged() {
                     store = open(dir.path());
                 }
                 90..98 => {
-                    // Killed, and started again on what was left.
+                    // Simulate a kill and a restart.
                     let copy = crash_copy(dir.path());
                     drop(store);
                     store = open(copy.path());

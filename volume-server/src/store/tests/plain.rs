@@ -1,4 +1,4 @@
-//! What the store does when nothing fails.
+//! Tests the store's basic behaviour.
 
 use hay_needle::{BLOCK_BYTES, FRONT_BYTES_MAX, Sums};
 
@@ -11,7 +11,7 @@ async fn needles_read_back_before_and_after_a_restart() {
         put(&store, SMALL, n as u128, len).await.unwrap();
         put(&store, LARGE, n as u128, len * 20).await.unwrap();
     }
-    // The one in use holds the directory.
+    // An open store locks its directory.
     assert!(matches!(try_open(config(dir.path()), RealDisk::shared()), Err(StoreError::InUse(_))));
     let killed = crash_copy(dir.path());
     store.close();
@@ -42,7 +42,7 @@ async fn parts_and_known_sums_give_the_same_needle() {
         assert_eq!(store.append(LARGE, vec![needle]).await, [Ok(())]);
         holds(&store, LARGE, key, len).await;
     }
-    // A sum that is not of the data shows at the read: it went into the record.
+    // Supplied checksums are stored as given, so wrong ones make the read fail.
     let wrong = Sums::of([&data(4, 700_000)[..]]);
     let wrong =
         NewNeedle::new(EPOCH, NeedleKey(3), Cookie(1), 2, vec![data(3, 700_000)], Some(wrong)).unwrap();
@@ -77,7 +77,7 @@ async fn ranges_are_exact_and_read_no_more_than_their_blocks() {
                 assert!(read <= most + FRONT_BYTES_MAX, "{start}..{end} of {len}: {read} bytes were read");
             }
         }
-        // In parts it is read once, however long they are.
+        // Reading in parts of any size reads each byte once.
         for most in [0, BLOCK_BYTES, 4 * BLOCK_BYTES] {
             disk.reads();
             let located = store.locate(LARGE, NeedleKey(key), Cookie(1)).await.unwrap();
@@ -100,7 +100,7 @@ async fn ranges_are_exact_and_read_no_more_than_their_blocks() {
             );
         }
     }
-    // A range is refused where its blocks are damaged, and there alone.
+    // Only ranges that touch a corrupt block fail.
     let path = vol(dir.path(), LARGE);
     let mut bytes = std::fs::read(&path).unwrap();
     let at = bytes.len() - 50;
@@ -123,7 +123,7 @@ async fn what_is_deleted_is_gone_for_good_in_writable_and_sealed_volumes() {
     };
     assert_eq!((delete(&store, 0..10), delete(&store, 5..15)), (10, 5));
     store.seal(SMALL, Epoch(4)).unwrap();
-    // A checkpoint that is written beside deletes may count a little less garbage.
+    // Wait, because a checkpoint concurrent with deletes may slightly undercount garbage.
     wait_until_cut(&store, SMALL);
     assert_eq!((delete(&store, 10..20), delete(&store, 10..20)), (5, 0));
     let killed = crash_copy(dir.path());
@@ -148,7 +148,7 @@ async fn what_is_deleted_is_gone_for_good_in_writable_and_sealed_volumes() {
     }
 }
 
-/// Two names of which the index can't tell one from the other.
+/// Finds two names with the same index hash.
 fn names_of_one_hash(volume: VolumeId) -> (NeedleKey, NeedleKey) {
     let hash = |key| hay_needle::NameHash::new(volume, NeedleKey(key), Cookie(1));
     let mut all: Vec<_> = (0..4_000_000).map(|key| (hash(key), key)).collect();
@@ -205,13 +205,13 @@ async fn names_are_told_around_places_that_can_not_be_read() {
     for key in 0..NEEDLES {
         put(&store, LARGE, key.into(), 1000).await.unwrap();
     }
-    // Each alone in its batch.
+    // Each needle has its own batch.
     let header = |key| 4096 + key * (32 + hay_needle::record_len(1000)) + 32;
     for (lost, is_noticed) in [(8192..12_288, true), (20_480..28_672, true), (9000..9001, false)] {
         disk.lose(".vol", lost.clone());
         let page = store.names(LARGE, 0, 1000).unwrap();
         let told: Vec<u64> = page.names.iter().map(|(key, ..)| key.0 as u64).collect();
-        // The last one hits data, which are not looked at.
+        // The last range hits only data, which a listing does not need.
         let is_lost = |key: &u64| is_noticed && header(*key) + 32 > lost.start && header(*key) < lost.end;
         assert_eq!(told, (0..NEEDLES).filter(|key| !is_lost(key)).collect::<Vec<_>>(), "{lost:?}");
         assert_eq!(page.incomplete, is_noticed, "{lost:?}");
@@ -226,7 +226,7 @@ async fn what_must_be_refused_is() {
     let (_dir, store) = fresh();
     put(&store, SMALL, 1, 10).await.unwrap();
     assert_eq!(put(&store, SMALL, 1, 10).await, Err(AppendError::Exists { volume: SMALL }));
-    // Within one batch too, and the others of the batch are stored.
+    // Duplicates within one batch are rejected too, and the other needles are stored.
     let answers = store.append(SMALL, vec![needle(2, 5), needle(2, 5), needle(1, 10), needle(3, 9)]).await;
     let exists = Err(AppendError::Exists { volume: SMALL });
     assert_eq!(answers, [Ok(()), exists.clone(), exists, Ok(())]);
@@ -268,7 +268,7 @@ async fn sealing_fences_truncates_and_survives() {
     wait_until_cut(&store, SMALL);
     assert_eq!(std::fs::metadata(vol(dir.path(), SMALL)).unwrap().len(), end);
     assert_eq!(put(&store, SMALL, 2, 10).await, Err(AppendError::Sealed(SMALL)));
-    // Again, higher: the epoch is persisted though no appender runs.
+    // Sealing again persists the higher epoch, although no appender is running.
     store.seal(SMALL, Epoch(9)).unwrap();
     for dir in [crash_copy(dir.path())] {
         let store = open(dir.path());
@@ -349,7 +349,7 @@ async fn many_at_once_share_syncs_and_all_are_there() {
     for writer in writers.collect::<Vec<_>>() {
         writer.await.unwrap();
     }
-    // Zeros reach ahead of the records; batches were shared: fewer markers than needles.
+    // Needles shared batches, so there are fewer batch headers than needles.
     let end = end_of(&store, SMALL);
     let alone: u64 = (0..16u64).flat_map(|_| 0..100u32).map(|n| hay_needle::record_len(100 + n) + 32).sum();
     assert!(end < 4096 + alone, "no batch held more than one needle");
@@ -387,7 +387,7 @@ async fn a_clean_end_leaves_a_checkpoint_that_spares_the_replay() {
     }
     store.close();
     drop(store);
-    // Damage below what the checkpoint covers is not looked at when opening, and found by the read.
+    // Startup does not read what the checkpoint covers, so only a read finds this corruption.
     let path = vol(dir.path(), SMALL);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + 32 + 50] ^= 1;
@@ -397,11 +397,11 @@ async fn a_clean_end_leaves_a_checkpoint_that_spares_the_replay() {
     put(&store, SMALL, 100, 10).await.unwrap();
     assert!(matches!(store.read(SMALL, NeedleKey(0), Cookie(1)).await, Err(ReadError::Corrupt { .. })));
     holds(&store, SMALL, 1, 100).await;
-    // From then on it takes no appends.
+    // After that, the volume accepts no appends.
     assert!(matches!(put(&store, SMALL, 101, 10).await, Err(AppendError::ReadOnly { .. })));
     store.close();
     drop(store);
-    // A damaged checkpoint costs time: the whole file is replayed, which finds the damage.
+    // A corrupt checkpoint forces a full replay, which finds the corruption.
     let path = files_like(dir.path(), "00000007.checkpoint").pop().unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[60] ^= 1;
@@ -498,10 +498,10 @@ async fn a_volume_that_cannot_be_opened_is_not_absent_and_stops_no_other() {
             std::fs::remove_file(&path).unwrap();
         } else {
             let mut bytes = std::fs::read(&path).unwrap();
-            // One flipped bit of a state would be put right.
+            // Flip two bits, since a single flip in a state file would be corrected.
             bytes[30] ^= 6;
             if what == "superblock" {
-                // And the first record, which would show that the state file is this one's.
+                // Also corrupt the first record, which would allow the superblock to be reconstructed.
                 bytes[hay_needle::SUPERBLOCK_BYTES + 9] ^= 4;
             }
             std::fs::write(&path, bytes).unwrap();
@@ -523,7 +523,7 @@ async fn a_volume_that_cannot_be_opened_is_not_absent_and_stops_no_other() {
 #[test]
 fn a_volume_without_a_state_and_without_needles_is_made_anew() {
     let (dir, store) = fresh();
-    // As an earlier program left it, killed after the data file was there, and nothing else.
+    // Simulate an earlier version that was killed after writing only the data file.
     let copy = crash_copy(dir.path());
     drop(store);
     std::fs::remove_file(copy.path().join("00000008.state")).unwrap();
@@ -545,7 +545,7 @@ async fn only_a_volume_in_which_nothing_was_ever_stored_is_deleted() {
     put(&store, SMALL, 1, 10).await.unwrap();
     assert!(!store.remove_blank(SMALL).unwrap());
     put(&store, SMALL, 2, 10).await.unwrap();
-    // One that may have held something.
+    // An incomplete volume may have held needles.
     store.volume(LARGE).unwrap().mark_incomplete().unwrap();
     assert!(!store.remove_blank(LARGE).unwrap());
     let (empty, filling) = (VolumeId(9), VolumeId(10));
@@ -572,7 +572,7 @@ async fn a_volume_that_is_empty_now_is_not_deleted_for_that() {
     put(&store, SMALL, 1, 10).await.unwrap();
     assert_eq!(store.delete(SMALL, vec![(NeedleKey(1), Cookie(1))]).unwrap(), 1);
     assert_eq!(store.infos()[0].needles, 0);
-    // What it held nobody knows.
+    // After a failed sync, the volume's contents are unknown.
     store.volume(LARGE).unwrap().fail("a sync failed");
     for id in [SMALL, LARGE] {
         assert!(!store.is_blank(id) && !store.remove_blank(id).unwrap(), "{id}");

@@ -1,5 +1,4 @@
-//! Copies that are written anew beside files that can't be written to: when a step fails, when there is no room, and what the
-//! next start makes of what is there.
+//! Tests rebuilds of unwritable volumes: failing steps, lack of space, and recovery at the next startup.
 
 use std::io::ErrorKind;
 
@@ -12,7 +11,7 @@ use crate::limits::FILL_ROOM_LEFT_BYTES;
 const LATER: Epoch = Epoch(EPOCH.0 + 1);
 const NEEDLES: u128 = 5;
 
-/// A sealed volume that can't be written to, and another beside it.
+/// A store with a sealed, read-only volume and a second, healthy one.
 async fn damaged(config: impl FnOnce(&Path) -> StoreConfig) -> (tempfile::TempDir, FaultyDisk, Store) {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
@@ -37,7 +36,7 @@ fn copy(key: u128) -> NewNeedle {
     NewNeedle::new(LATER, NeedleKey(key), Cookie(1), 2, vec![data(key, 3000)], None).unwrap()
 }
 
-/// Everything but the end.
+/// Runs a rebuild up to, but not including, `finish_fill`.
 async fn write_anew(store: &Store) {
     assert_eq!(begin(store, 0).unwrap(), Begun::Anew);
     let lacking = (0..NEEDLES).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
@@ -89,7 +88,7 @@ async fn wherever_giving_it_up_fails_it_can_be_given_up_or_begun_again() {
             let (dir, disk, store) = damaged(config).await;
             write_anew(&store).await;
             disk.fail_names_after(others);
-            // A checkpoint that fails costs nothing.
+            // The failure may hit only a checkpoint, which is harmless.
             let is_given_up = store.abort_fill(SMALL).is_ok();
             if disk.will_fail_names() {
                 assert!(others > 3, "{others} changes of names");
@@ -109,7 +108,8 @@ async fn wherever_giving_it_up_fails_it_can_be_given_up_or_begun_again() {
     }
 }
 
-/// A directory in which the new copy is whole and has not taken its place yet; `moved`: the old file has left it.
+/// A directory with a finished rebuild that is not yet renamed into place. With `moved`, the old file has
+/// already been renamed away.
 async fn before_its_place(moved: bool) -> tempfile::TempDir {
     let (dir, disk, store) = damaged(config).await;
     write_anew(&store).await;
@@ -153,13 +153,13 @@ async fn what_can_not_be_used_of_a_new_copy_concerns_its_volume_alone_and_stays(
                 let told = store.infos()[0].fill_problem.clone().unwrap();
                 assert!(told.contains("00000007.anew"), "{when}: {told}");
             }
-            // They may be all that is left: nobody writes over them.
+            // These files may be all that is left, so a new rebuild must not overwrite them.
             let refused = begin(&store, 0);
             assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{when}: {refused:?}");
             store.close();
             drop(store);
             assert_eq!(names(), before, "{when}");
-            // It was the disk.
+            // Once the fault is gone, startup finishes the switch.
             std::fs::write(&path, &state).unwrap();
             let store = open(dir.path());
             holds_all(&store).await;
@@ -186,7 +186,7 @@ async fn a_copy_is_written_anew_only_while_there_is_room_for_it_and_for_writers(
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert_eq!(begin(&store, 20_000).unwrap(), Begun::Anew);
     assert_eq!(store.fill(SMALL, vec![copy(0)]).await, [Ok(())]);
-    // Others write meanwhile, and may go on.
+    // Writers use up space meanwhile. The rebuild fails, and they can continue.
     free(FILL_ROOM_LEFT_BYTES + 2000);
     assert_eq!(store.fill(SMALL, vec![copy(1)]).await, [Err(AppendError::StorageFull)]);
     put(&store, LARGE, 1, 100_000).await.unwrap();
@@ -195,7 +195,7 @@ async fn a_copy_is_written_anew_only_while_there_is_room_for_it_and_for_writers(
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert!(read_only(&store, SMALL).unwrap().contains("a sync failed"));
     holds_all(&store).await;
-    // A volume that is new here is not begun either.
+    // A fill of a new volume does not start either.
     let new = VolumeId(9);
     assert!(store.begin_fill(new, LATER, SizeClass::Small, &[], 1 << 20).is_err());
     assert_eq!(store.state(new), None);
@@ -207,7 +207,7 @@ async fn a_fill_that_was_given_up_meanwhile_changes_nothing_any_more() {
     let before = store.state(SMALL).unwrap();
     write_anew(&store).await;
     store.abort_fill(SMALL).unwrap();
-    // Whoever was filling has not noticed.
+    // The fill task has not noticed the cancellation.
     assert_eq!(store.fill(SMALL, vec![copy(99)]).await, [Err(AppendError::Sealed(SMALL))]);
     let refused = store.finish_fill(SMALL, LATER, false);
     assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{refused:?}");
@@ -236,7 +236,7 @@ async fn a_copy_that_is_whole_is_not_given_up_any_more() {
     holds_all(&store).await;
 }
 
-/// They name places in the file that is replaced.
+/// The old journal refers to offsets in the replaced file.
 #[tokio::test]
 async fn what_was_deleted_in_the_old_file_says_nothing_of_the_new_one() {
     let (dir, store) = fresh();
@@ -263,7 +263,7 @@ async fn what_was_deleted_in_the_old_file_says_nothing_of_the_new_one() {
     assert_eq!(files_like(dir.path(), ".tombstones"), Vec::<PathBuf>::new());
 }
 
-/// Somebody may still be at work on a volume's files when they are another one's, or gone.
+/// A task may still hold a volume object after its files are replaced or deleted.
 #[tokio::test]
 async fn whoever_still_has_the_old_files_changes_nothing_any_more() {
     let (dir, _disk, store) = damaged(config).await;

@@ -1,4 +1,4 @@
-//! Volumes read through to see whether they are whole: what rots is found, and nothing else is called damaged.
+//! Tests that scrubbing finds corruption and reports nothing else as corrupt.
 
 use std::io::ErrorKind;
 
@@ -7,7 +7,7 @@ use hay_needle::{HEADER_BYTES, Header, SUPERBLOCK_BYTES, Step, step};
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
 
-/// A pass to its end.
+/// Runs a scrub pass to its end.
 pub(super) fn scrub(store: &Store, volume: VolumeId) -> Pass {
     let mut pass = store.scrub(volume, false).unwrap();
     while !pass.step().unwrap().is_over {}
@@ -18,7 +18,7 @@ fn info(store: &Store, volume: VolumeId) -> VolumeInfo {
     store.infos().into_iter().find(|info| info.id == volume).unwrap()
 }
 
-/// What is known to be damaged: how many needles, and where the first is.
+/// Returns the number of needles known to be corrupt and the offset of the first.
 fn damage(store: &Store, volume: VolumeId) -> (u32, Option<u64>) {
     let info = info(store, volume);
     assert_eq!(info.damaged, info.damaged_needles > 0);
@@ -32,7 +32,7 @@ fn flip(dir: &Path, volume: VolumeId, at: u64) {
     std::fs::write(&path, bytes).unwrap();
 }
 
-/// The records of a file, and where they begin.
+/// Returns the offset and header of each record in a volume's file.
 fn records(dir: &Path, volume: VolumeId) -> Vec<(u64, Header)> {
     let bytes = std::fs::read(vol(dir, volume)).unwrap();
     let seeds = Superblock::decode(&bytes).unwrap().seeds();
@@ -59,12 +59,12 @@ async fn a_flipped_bit_is_found_wherever_it_is_and_counts_where_it_costs_a_needl
         scrub(&store, SMALL);
         assert_eq!(damage(&store, SMALL), (0, None));
         let records = records(dir.path(), SMALL);
-        // Each has a batch of its own, and so have the deletions together.
+        // Each needle has its own batch, and the deletions share one.
         assert_eq!(records.len(), 2 * 12 + 1 + 4);
         for (offset, header) in records {
             let is_live = matches!(header, Header::Needle(needle) if needle.key.0 >= 4);
             let last = header.record_len() - 1;
-            // In the header; in what says how long it is; and at its end.
+            // Flip a bit in the header's flags, in its length field, and at the end of the record.
             for at in [3, HEADER_BYTES as u64 - 6, last] {
                 flip(dir.path(), SMALL, offset + at);
                 scrub(&store, SMALL);
@@ -73,7 +73,7 @@ async fn a_flipped_bit_is_found_wherever_it_is_and_counts_where_it_costs_a_needl
                 flip(dir.path(), SMALL, offset + at);
             }
         }
-        // What is whole again is damaged no more.
+        // A needle that reads correctly again is no longer listed as corrupt.
         scrub(&store, SMALL);
         assert_eq!((damage(&store, SMALL), read_only(&store, SMALL)), ((0, None), None));
     }
@@ -92,7 +92,7 @@ async fn a_damaged_volume_takes_no_appends_and_can_be_sealed() {
     assert!(matches!(refused, Err(AppendError::ReadOnly { .. })), "{refused:?}");
     assert!(read_only(&store, SMALL).unwrap().contains("1 needle is damaged"));
     put(&store, LARGE, 9, 10).await.unwrap();
-    // A start knows it too.
+    // The finding survives a restart.
     let killed = crash_copy(dir.path());
     assert_eq!(damage(&open(killed.path()), SMALL), (1, Some(offset)));
     store.seal(SMALL, Epoch(4)).unwrap();
@@ -103,14 +103,14 @@ async fn a_damaged_volume_takes_no_appends_and_can_be_sealed() {
     for key in [0, 2, 3, 4] {
         holds(&store, SMALL, key, 500).await;
     }
-    // A repair does not take what is there for whole.
+    // A fill rebuilds the volume instead of trusting its contents.
     assert_eq!(store.begin_fill(SMALL, Epoch(5), SizeClass::Small, &[], 0).unwrap(), Begun::Anew);
 }
 
-/// What was damaged is not in the new file yet, and may be nowhere else.
+/// The needle that was corrupt is not in the new file yet, and may exist nowhere else.
 #[tokio::test]
 async fn a_volume_that_is_found_whole_again_is_still_copied_from_where_a_new_file_was_begun() {
-    // Of the volume's own epoch, and of a later one.
+    // Fill in the volume's own epoch, and in a later one.
     for epoch in [EPOCH, Epoch(EPOCH.0 + 1)] {
         let (dir, store) = fresh();
         for key in 0..3 {
@@ -123,11 +123,11 @@ async fn a_volume_that_is_found_whole_again_is_still_copied_from_where_a_new_fil
         flip(dir.path(), SMALL, offset + 100);
         scrub(&store, SMALL);
         assert_eq!((damage(&store, SMALL), begin(&store)), ((1, Some(offset)), Begun::Anew));
-        // It was a fault on the way from the disk.
+        // The corruption turns out to be a transient read error.
         flip(dir.path(), SMALL, offset + 100);
         scrub(&store, SMALL);
         assert_eq!((damage(&store, SMALL), begin(&store)), ((0, None), Begun::Anew), "{epoch}");
-        // A start removes what was not whole, and goes on with the old file.
+        // A restart deletes the unfinished rebuild and uses the old file.
         let killed = crash_copy(dir.path());
         let expected = if epoch == EPOCH { Begun::Done } else { Begun::Filling };
         assert_eq!(begin(&open(killed.path())), expected);
@@ -146,7 +146,7 @@ async fn a_pass_goes_on_where_it_stood_when_its_process_was_killed() {
     let mut pass = store.scrub(LARGE, false).unwrap();
     let end = info(&store, LARGE).size_bytes;
     let mut reached = 0;
-    // Killed after each step: the next process goes on there, and at the end has read each byte once.
+    // Simulate a kill after each step. The restarted scrub resumes there and reads only the rest.
     for steps in 1.. {
         let step = pass.step().unwrap();
         assert!(step.is_over || step.at > reached, "it gets on");
@@ -163,13 +163,13 @@ async fn a_pass_goes_on_where_it_stood_when_its_process_was_killed() {
         disk.reads();
         scrub(&next, LARGE);
         let (_, read) = disk.reads();
-        // Damage is looked at three times.
+        // A corrupt record is read three times.
         let again = if reached <= records[1].0 { 2 * 1_500_100 } else { 0 };
         assert!(read as u64 <= end - reached + again + (1 << 20), "{read} bytes from {reached} to {end}");
         let after = info(&next, LARGE);
         assert!(!after.scrubbing && after.scrubbed_ms > 0);
         assert_eq!(damage(&next, LARGE), (1, Some(records[1].0)), "found before or after");
-        // Whoever asks has all of it read.
+        // A requested scrub starts from the beginning.
         assert_eq!(next.scrub(LARGE, true).unwrap().step().unwrap().at, SUPERBLOCK_BYTES as u64);
     }
 }
@@ -183,7 +183,7 @@ async fn what_a_reader_meets_is_remembered_if_the_medium_has_it_so() {
     for key in 0..3 {
         put(&store, LARGE, key, 200_000).await.unwrap();
     }
-    // A call that fails once is no damage.
+    // A read that fails once is not corruption.
     disk.set(Fault { call: Call::Read, ends_with: "8.vol", kind: ErrorKind::Other, partial: 0, once: true });
     assert!(matches!(store.read(LARGE, NeedleKey(0), Cookie(1)).await, Err(ReadError::Io { .. })));
     assert_eq!(damage(&store, LARGE), (0, None));
@@ -216,18 +216,18 @@ async fn a_place_that_can_not_be_read_costs_its_needle_and_a_disk_that_is_gone_n
         .into_iter()
         .filter_map(|(offset, header)| matches!(header, Header::Needle(_)).then_some(offset))
         .collect();
-    // Any read of the file fails.
+    // Every read of the file fails.
     disk.set(Fault { call: Call::Read, ends_with: "8.vol", kind: ErrorKind::Other, partial: 0, once: false });
     assert!(store.scrub(LARGE, false).unwrap().step().is_err());
     disk.heal();
     assert_eq!(damage(&store, LARGE), (0, None));
-    // Of one a sector in the middle, or its header.
+    // Lose one sector in the middle of a needle, or the one with its header.
     for (needle, at) in [(20, 50_000), (30, 0)] {
         let sector = (needles[needle] + at) / 4096 * 4096;
         disk.lose(".vol", sector..sector + 4096);
         scrub(&store, LARGE);
         let (count, first) = damage(&store, LARGE);
-        // A header shares its sector with the end of the needle before.
+        // A header shares its sector with the end of the previous needle.
         assert!((1..=2).contains(&count), "{count}");
         assert!(first == Some(needles[needle]) || first == Some(needles[needle - 1]));
     }

@@ -1,4 +1,4 @@
-//! A disk that kills its process with -9 when it comes to a crash point, and tells which ones it has passed.
+//! A disk that kills its process with SIGKILL at a chosen crash point, and records the points passed.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -10,14 +10,14 @@ use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, SharedDisk, Space};
 use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
 
-/// A line from which the disk is changed, as `volume-server/src/store/upkeep.rs:38`.
+/// A source line that modifies the disk, such as `volume-server/src/store/upkeep.rs:38`.
 pub(super) type Point = String;
 
-/// How often each point was passed, and where the process is to end.
+/// Counts the passes of each crash point, and decides where the process dies.
 #[derive(Default)]
 pub(super) struct Course {
     passed: Mutex<BTreeMap<Point, u32>>,
-    /// At this point, when it has been passed so often.
+    /// The point at which to die, and the number of passes before that.
     end: Option<(Point, u32)>,
 }
 
@@ -34,7 +34,7 @@ impl Course {
     fn pass(&self) {
         let from = Location::caller();
         let point = format!("{}:{}", from.file(), from.line());
-        // Held to the end: no other thread gets beyond its next change.
+        // The lock is held through the kill, so no other thread gets past its next disk change.
         let mut passed = self.passed.lock();
         let times = passed.entry(point.clone()).or_default();
         if self.end == Some((point, *times)) {
@@ -44,7 +44,7 @@ impl Course {
     }
 }
 
-/// `T`, a disk or one of its files, with a point before each change and in the middle of each write.
+/// Wraps a disk or a file, adding a crash point before each change and in the middle of each write.
 pub(super) struct Dying<T> {
     inner: T,
     course: Arc<Course>,

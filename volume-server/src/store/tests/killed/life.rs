@@ -1,5 +1,5 @@
-//! What the processes do that are killed at crash points: together they come to every line of the store that changes the disk. And what
-//! must hold when another process has started on what one has left.
+//! The scenarios ("lives") of the processes that are killed at crash points, and the checks made after a
+//! restart. Together the scenarios reach every line of the store that modifies the disk.
 
 use std::io::ErrorKind;
 
@@ -10,7 +10,7 @@ use super::dying::{Course, Dying};
 use super::*;
 use crate::store::check::Directory;
 
-/// A life, and its name.
+/// A scenario and its name.
 pub(super) type Named = (&'static str, fn(&Life));
 
 pub(super) const LIVES: [Named; 7] = [
@@ -24,12 +24,12 @@ pub(super) const LIVES: [Named; 7] = [
 ];
 
 const LATER: Epoch = Epoch(EPOCH.0 + 1);
-/// Beside the diary: a volume was made read-only on purpose.
+/// A marker file beside the diary: the scenario made a volume read-only on purpose.
 const FAILED: &str = "failed";
-/// … and a state file was taken away: only `hay fsck --repair` makes another.
+/// A marker file: the scenario deleted a state file, which only `hay fsck --repair` recreates.
 const STATELESS: &str = "stateless";
 
-/// Where a process works, and with what.
+/// The directory and disk of a scenario.
 pub(super) struct Life {
     dir: PathBuf,
     faults: FaultyDisk,
@@ -37,14 +37,15 @@ pub(super) struct Life {
     diary: Diary,
 }
 
-/// Does all of a life in `dir`, unless the course ends it.
+/// Runs a scenario in `dir`, until it finishes or `course` kills it.
 pub(super) fn lead(dir: &Path, course: Arc<Course>, live: fn(&Life)) {
     let faults = FaultyDisk::default();
     let disk = Dying::around(Arc::new(faults.clone()), course);
     live(&Life { dir: dir.to_owned(), faults, disk, diary: Diary::open(dir) });
 }
 
-/// A process that starts on what another has left finds what that was told, and every volume does what it did before.
+/// Restarts on the files that a process left. Checks that everything acknowledged holds and that every volume
+/// still works.
 pub(super) fn goes_on(dir: &Path) {
     let volumes = dir.join("volumes");
     if dir.join(STATELESS).exists() {
@@ -85,7 +86,7 @@ impl Life {
         self.start_with(|_| ())
     }
 
-    /// A store with needles 1 to 4 in a volume of this class.
+    /// Starts a store with needles 1 to 4 in a volume of this class.
     fn start_filled(&self, volume: VolumeId, class: SizeClass) -> Store {
         let store = self.start();
         store.create(volume, EPOCH, class).unwrap();
@@ -112,7 +113,7 @@ impl Life {
         wait_until_cut(store, volume);
     }
 
-    /// The next such call fails so; of a write some bytes are there.
+    /// Fails the next matching call. A failing write leaves some of its bytes.
     fn fails_once(&self, call: Call, ends_with: &'static str, kind: ErrorKind) {
         self.faults.set(Fault { call, ends_with, kind, partial: 9, once: true });
     }
@@ -132,14 +133,15 @@ fn stop(store: Store) {
     store.close();
 }
 
-/// Changes a file at once, as a medium would: no kill comes in the middle of that.
+/// Corrupts a file as bit rot would, bypassing the crash points.
 fn spoil(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = std::fs::read(path).unwrap();
     change(&mut bytes);
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Into zeros and into a file that grows, by a newer epoch, against a full disk; tombstones and checkpoints, synced and not.
+/// Appends to zero-filled and growing files, with a higher epoch and on a full disk. Also tombstones and
+/// checkpoints, with sync and async durability.
 fn appends(life: &Life) {
     let store = life.start_filled(SMALL, SizeClass::Small);
     life.put(&store, SMALL, LATER, &[5, 6]);
@@ -154,7 +156,8 @@ fn appends(life: &Life) {
     stop(store);
 }
 
-/// A seal, the journal of tombstones, a scrub that finds the state file damaged, and a compaction with a deletion in the middle.
+/// A seal, the deletion journal, a scrub that finds a corrupt state file, and a compaction with a concurrent
+/// delete.
 fn compaction(life: &Life) {
     let store = life.start_filled(SMALL, SizeClass::Small);
     life.seal(&store, SMALL);
@@ -172,7 +175,7 @@ fn compaction(life: &Life) {
     stop(store);
 }
 
-/// A sync fails, and the volume is written anew, as from another replica; the old file is kept.
+/// A failed sync, followed by a rebuild as if from another replica. The old file is kept.
 fn repair(life: &Life) {
     let store = life.start_filled(LARGE, SizeClass::Large);
     life.remember(FAILED);
@@ -187,7 +190,7 @@ fn repair(life: &Life) {
     stop(store);
 }
 
-/// A volume whose making fails twice, and that is removed without a needle; a compaction that is given up.
+/// A creation that fails twice, the removal of that empty volume, and a cancelled compaction.
 fn removal(life: &Life) {
     let store = life.start_filled(LARGE, SizeClass::Large);
     for file in ["inventory", "7.vol"] {
@@ -203,7 +206,7 @@ fn removal(life: &Life) {
     stop(store);
 }
 
-/// A start on torn tails, on records behind the last checkpoint, and on a state file with a flipped bit.
+/// A startup with torn tails, records after the last checkpoint, and a flipped bit in a state file.
 fn recovery(life: &Life) {
     let store = life.start_filled(SMALL, SizeClass::Small);
     life.seal(&store, SMALL);
@@ -219,7 +222,7 @@ fn recovery(life: &Life) {
     stop(life.start());
 }
 
-/// `hay fsck --repair` of a damaged checkpoint, beside an index that can't be opened, and of a lost state file.
+/// `hay fsck --repair` on a corrupt checkpoint with an unusable index database, and on a lost state file.
 fn fsck(life: &Life) {
     stop(life.start_filled(LARGE, SizeClass::Large));
     spoil(&life.file(LARGE, "checkpoint"), |bytes| bytes[40] ^= 1);
@@ -233,7 +236,7 @@ fn fsck(life: &Life) {
     life.fsck();
 }
 
-/// The index goes from memory to the disk and back; there again, it is found damaged.
+/// Converts the index from memory to disk and back. After another conversion, the database is corrupted.
 fn indexes(life: &Life) {
     let on_disk = || life.start_with(|config| config.needle_index = IndexMode::LevelDb);
     stop(life.start_filled(LARGE, SizeClass::Large));
@@ -241,7 +244,7 @@ fn indexes(life: &Life) {
     life.put(&store, LARGE, EPOCH, &[5]);
     stop(store);
     stop(life.start());
-    // The second start makes a table of its log.
+    // The second startup turns the database's log into a table.
     stop(on_disk());
     stop(on_disk());
     for table in files_like(&life.volumes().join("index.leveldb"), ".ldb") {

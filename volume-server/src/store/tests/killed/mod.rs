@@ -1,7 +1,8 @@
-//! Real processes that append, delete, seal and compact, killed with -9 at any moment. What each was told stands in a diary that
-//! outlives it; whoever opens the directory next must find that.
+//! Kills real processes with SIGKILL at random moments while they append, delete, seal and compact. Each
+//! process logs its requests and acknowledgements in a diary file, which the reopened store must agree with.
 //!
-//! `HAY_ROUNDS` says how often; `HAY_SOAK=1` is 500 times. Others are killed at each crash point in turn: see [`points`].
+//! `HAY_ROUNDS` sets the number of kills, and `HAY_SOAK=1` makes it 500. See [`points`] for kills at each
+//! crash point.
 
 mod dying;
 mod life;
@@ -21,18 +22,19 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// Where the process that is to be killed works.
+/// The environment variable that holds the victim's working directory.
 const WORKS_IN: &str = "HAY_KILLED_DIR";
-/// A volume is sealed with so many needles.
+/// A volume is sealed when it has this many needles.
 const NEEDLES: u64 = 60;
-/// Lines of the diary that each process writes before it is killed.
+/// The diary lines that each process writes before it is killed.
 const LINES: usize = 150;
-/// It is looked into for them so often, each 5 ms.
+/// Maximum polls for those lines, 5 ms apart.
 const LOOKS_MAX: u32 = 12_000;
-/// A directory is taken for so many processes, one after the other.
+/// The number of consecutive processes that reuse one directory.
 const LIVES: u64 = 10;
 
-/// Whether it was told that a needle is stored, and whether it has asked to delete it, or was told that it is deleted.
+/// What the diary records about a needle: whether its append was acknowledged, and whether its deletion was
+/// requested or acknowledged.
 #[derive(Debug, Clone, Copy, Default)]
 struct Fate {
     is_stored: bool,
@@ -42,7 +44,7 @@ struct Fate {
 
 type Fates = BTreeMap<(VolumeId, u128), Fate>;
 
-/// As `super::open`; but processes that work on one directory draw other ids, each for itself.
+/// Like `super::open`, but unseeded, so that processes sharing a directory generate different ids.
 fn open(dir: &Path) -> Store {
     let random = SystemRandom::shared().unwrap();
     Store::open(config(dir), Arc::new(UnsyncedDisk), SystemClock::shared(), random).unwrap()
@@ -55,13 +57,13 @@ impl Diary {
         Self(File::options().create(true).append(true).open(dir.join("diary")).unwrap())
     }
 
-    /// In one call: a line is there, or it is not.
+    /// Uses a single write, so that a kill leaves no partial line.
     fn note(&self, what: &str, volume: VolumeId, keys: &[u128]) {
         let lines: String = keys.iter().map(|key| format!("{what} {volume} {key}\n")).collect();
         (&self.0).write_all(lines.as_bytes()).unwrap();
     }
 
-    /// What is known of each needle, how many lines there are, and how many compactions.
+    /// Returns the state of each needle, the number of lines and the number of compactions.
     fn read(dir: &Path) -> (Fates, usize, usize) {
         let text = std::fs::read_to_string(dir.join("diary")).unwrap_or_default();
         let (mut fates, mut compactions) = (Fates::new(), 0);
@@ -89,7 +91,7 @@ fn one(epoch: Epoch, key: u128) -> NewNeedle {
     NewNeedle::new(epoch, NeedleKey(key), Cookie(1), 2, vec![data(key, len_of(key))], None).unwrap()
 }
 
-/// The volume that takes appends; a new one where the last is full.
+/// Returns the writable volume, creating a new one if the last is full.
 fn writable(store: &Store) -> VolumeId {
     let infos = store.infos();
     let last = infos.last().map_or(VolumeId(0), |info| info.id);
@@ -103,7 +105,7 @@ fn writable(store: &Store) -> VolumeId {
     next
 }
 
-/// Appends and deletes until it is killed, or so many times.
+/// Appends and deletes for `times` rounds, or until the process is killed.
 fn write_and_delete(store: &Store, dir: &Path, diary: &Diary, times: u64) {
     let (fates, lines, _) = Diary::read(dir);
     let mut random = StdRng::seed_from_u64(lines as u64);
@@ -131,7 +133,7 @@ fn write_and_delete(store: &Store, dir: &Path, diary: &Diary, times: u64) {
     }
 }
 
-/// Compacts whatever was deleted from, again and again.
+/// Repeatedly compacts every sealed volume that has garbage.
 fn compact_all(store: &Store, diary: &Diary, is_over: &AtomicBool) {
     while !is_over.load(Ordering::Relaxed) {
         let infos = store.infos().into_iter();
@@ -143,7 +145,7 @@ fn compact_all(store: &Store, diary: &Diary, is_over: &AtomicBool) {
     }
 }
 
-/// What is killed, and what it does where nobody does that.
+/// The victim process. Run as an ordinary test, it stops by itself and verifies the result.
 #[test]
 fn one_process_that_appends_deletes_and_compacts() {
     let given = std::env::var_os(WORKS_IN).map(PathBuf::from);
@@ -160,7 +162,7 @@ fn one_process_that_appends_deletes_and_compacts() {
     verify(dir);
 }
 
-/// Everything that it was told is so.
+/// Reopens the store and checks it against the diary.
 fn verify(dir: &Path) {
     let store = open(&dir.join("volumes"));
     is_as_told(&store, dir);
@@ -168,7 +170,8 @@ fn verify(dir: &Path) {
     store.close();
 }
 
-/// What the diary in `dir` says was stored is there and whole, what was deleted is not, and nothing is left half done.
+/// Checks that the needles acknowledged in the diary are intact, the deleted ones are gone, and no rewrite is
+/// left unfinished.
 fn is_as_told(store: &Store, dir: &Path) {
     let (fates, ..) = Diary::read(dir);
     for ((volume, key), fate) in fates {
@@ -187,7 +190,7 @@ fn is_as_told(store: &Store, dir: &Path) {
     assert_eq!(files_like(&dir.join("volumes"), ".anew."), Vec::<PathBuf>::new());
 }
 
-/// A process that nobody but its killer ends: a test that fails does so too.
+/// A child process that is killed on drop, so that a failing test does not leak it.
 struct Victim(Child);
 
 impl Drop for Victim {
@@ -197,7 +200,7 @@ impl Drop for Victim {
     }
 }
 
-/// One of the tests here as a process of its own, which works in `dir`.
+/// A command that runs one of these tests as a child process in `dir`.
 fn process(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     let name = format!("store::tests::killed::{test}");
@@ -210,7 +213,7 @@ fn start(dir: &Path) -> Victim {
     Victim(process("one_process_that_appends_deletes_and_compacts", dir).spawn().unwrap())
 }
 
-/// Waits until it has done something, and for a moment more; then kills it. Whether that hit a compaction.
+/// Waits for the victim to make progress, pauses, and kills it. Returns whether a compaction was interrupted.
 fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
     let (_, before, _) = Diary::read(dir);
     let mut looks = 0;

@@ -1,7 +1,9 @@
-//! A real process is killed with -9 at every crash point, each time that it comes there, and another one starts on what it has left.
+//! Kills a real process with SIGKILL at every pass of every crash point, and restarts on the files that it
+//! left.
 //!
-//! The register of crash points is the source itself: every line of the store that changes the disk is one (docs/design/volume-store.md). A line at
-//! which no process of [`life`](super::life) was killed fails the test.
+//! The crash points are found by scanning the source for lines that modify the disk
+//! (docs/design/volume-store.md). The test fails if no scenario in [`life`](super::life) was killed at one of
+//! them.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
@@ -10,14 +12,14 @@ use super::dying::{Course, Point};
 use super::life::{self, LIVES};
 use super::*;
 
-/// Which of the lives a process has, by its name.
+/// The environment variable that names the scenario to run.
 const LIFE: &str = "HAY_LIFE";
-/// `POINT TIMES`: where it is killed.
+/// The environment variable that sets where to kill the process, as `POINT TIMES`.
 const KILLED_AT: &str = "HAY_KILLED_AT";
-/// A process that is not killed leaves there which points it has passed, and how often.
+/// The file in which a surviving process lists the points that it passed, with their counts.
 const PASSED: &str = "passed";
 
-/// The calls of `hay_common::disk` that change something.
+/// The calls of `hay_common::disk` that modify the disk.
 const CHANGES: [&str; 12] = [
     ".write_all_at(",
     ".write_synced_at(",
@@ -33,7 +35,7 @@ const CHANGES: [&str; 12] = [
     "publish_with(",
 ];
 
-/// The lines below `dir`, as the compiler names it, that change the disk.
+/// Finds the lines that modify the disk under `dir`, a path as the compiler reports it.
 fn register(dir: &Path) -> BTreeSet<Point> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut points = BTreeSet::new();
@@ -49,7 +51,7 @@ fn register(dir: &Path) -> BTreeSet<Point> {
         let text = std::fs::read_to_string(root.join(&path)).unwrap();
         let lines: Vec<&str> = text.lines().take_while(|line| *line != "mod tests {").collect();
         for (number, two) in (2..).zip(lines.windows(2)) {
-            // What is done only where a test breaks a rule is not in the program.
+            // Skip calls that run only when a test disables a safety rule.
             let is_planted = two[0].contains("|_| is_broken(");
             if !is_planted && CHANGES.iter().any(|call| two[1].contains(call)) {
                 points.insert(format!("{}:{number}", path.display()));
@@ -59,7 +61,7 @@ fn register(dir: &Path) -> BTreeSet<Point> {
     points
 }
 
-/// What is killed; where nobody says so, all lives are lived to their ends.
+/// The victim process. Run as an ordinary test, it runs every scenario to completion.
 #[test]
 fn one_process_that_passes_crash_points() {
     let Some(dir) = std::env::var_os(WORKS_IN).map(PathBuf::from) else {
@@ -83,7 +85,8 @@ fn point_and_times(line: &str) -> (Point, u32) {
     (point.to_owned(), times.parse().unwrap())
 }
 
-/// Lets a process live, to its end or to `killed_at`. Gives its directory, and whether it was killed.
+/// Runs a scenario in a child process, until it ends or reaches `killed_at`. Returns its directory and
+/// whether it was killed.
 fn run(life: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut command = process("points::one_process_that_passes_crash_points", dir.path());
@@ -101,7 +104,7 @@ fn a_process_that_is_killed_at_any_crash_point_loses_nothing_acknowledged() {
         let passed = std::fs::read_to_string(whole.path().join(PASSED)).unwrap();
         for (point, often) in passed.lines().map(point_and_times) {
             for times in 0..often {
-                // What threads do beside the others they may do less often this time.
+                // Background threads may pass the point fewer times in this run.
                 let (dir, true) = run(life, Some(&format!("{point} {times}"))) else { continue };
                 let went_on = std::panic::catch_unwind(|| life::goes_on(dir.path()));
                 assert!(went_on.is_ok(), "{life} was killed at {point}, which it had passed {times} times");
@@ -113,7 +116,7 @@ fn a_process_that_is_killed_at_any_crash_point_loses_nothing_acknowledged() {
     let registered = register(Path::new("volume-server/src"));
     let untested: Vec<_> = registered.difference(&hit).collect();
     assert!(untested.is_empty(), "no process comes to {untested:#?}: see to that in killed/life.rs");
-    // The write of `atomic_publish` is in a closure, which does not know who has called that.
+    // The write in `atomic_publish` is inside a closure, which cannot track its caller's location.
     let is_unknown = |point: &&Point| !point.starts_with("crates/common/src/disk/publish.rs:");
     let unknown: Vec<_> = hit.difference(&registered).filter(is_unknown).collect();
     assert!(unknown.is_empty(), "{unknown:#?} change the disk by a call that the register does not know");

@@ -1,4 +1,4 @@
-//! One file of a directory holds whatever bytes: cut, longer, with blocks that are gone, repeated or in each other's place.
+//! Fuzzes one file of a directory: truncates or extends it, or drops, repeats or swaps its blocks.
 
 use std::io::IoSlice;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::store::check::Directory;
 use every_bit::stopped;
 
-/// Damages one of the files, and says which.
+/// Damages one file and returns its path.
 fn damage_one(disk: &SimulatedDisk, choices: &mut Choices) -> PathBuf {
     let paths: Vec<PathBuf> = disk.image().paths().map(Path::to_owned).collect();
     let path = paths[choices.of(paths.len() as u32) as usize].clone();
@@ -28,8 +28,8 @@ fn repair(disk: &SimulatedDisk) -> Result<(), StoreError> {
     directory.repair(&mut report, true, &SystemClock::shared())
 }
 
-/// All was closed in order, so a checkpoint or the data know of each needle: none may be called absent. With a repair before the
-/// start and without.
+/// After a clean shutdown, the checkpoint or the data records every needle, so none may be reported as
+/// absent. Runs with and without a repair before startup.
 #[test]
 fn whatever_becomes_of_one_file_nothing_wrong_is_served_and_nothing_called_absent() {
     let before =
@@ -47,7 +47,7 @@ fn whatever_becomes_of_one_file_nothing_wrong_is_served_and_nothing_called_absen
             repair(&machine.disk).unwrap();
         }
         let started = machine.start();
-        // Repaired, it lacks no inventory.
+        // A repair recreates the inventory.
         let may_refuse = path.ends_with("node") || path.ends_with("inventory") && !is_repaired;
         if machine.process.is_some() || !may_refuse {
             started.unwrap_or_else(|wrong| panic!("{}, repaired: {is_repaired}: {wrong}", path.display()));

@@ -1,4 +1,4 @@
-//! Each rule of the store is broken once, and that is found out: by what, stands here.
+//! Disables each safety rule of the store in turn, and checks that the listed test detects it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -7,15 +7,15 @@ use crate::store::rules::break_rule;
 
 #[derive(Debug, Clone, Copy)]
 enum Finder {
-    /// Short workloads with crashes everywhere.
+    /// Short workloads with a crash at every point.
     Crashes,
-    /// Short workloads with calls that fail.
+    /// Short workloads with failing calls.
     Failures,
     /// Files with flipped bits.
     Damage,
-    /// Flipped bits in a needle of which only a block is read.
+    /// Flipped bits in a needle of which only one block is read.
     Blocks,
-    /// Reads that give other bytes once, or a part.
+    /// Reads that return wrong bytes once, or only part of the range.
     Reads,
 }
 
@@ -68,7 +68,7 @@ impl Finder {
 fn each_rule_that_is_broken_is_found_out() {
     for (rule, finder) in FOUND_BY {
         break_rule(Some(*rule));
-        // What panics has been found out, too.
+        // A panic also counts as detection.
         let found = catch_unwind(AssertUnwindSafe(|| finder.run()));
         break_rule(None);
         match found {

@@ -1,19 +1,20 @@
-//! A bit of every 64 bytes of every file flips while nobody runs; or each read of a start gives other bytes once.
+//! Flips one bit per 64 bytes of every file while the store is stopped, or makes each read during startup
+//! return wrong bytes once.
 
 use super::*;
 use enumerated::{BEFORE, Before, Tried};
 use hay_needle::HEADER_BYTES;
 use hay_simulated_disk::Misreads;
 
-/// One small needle each, besides the first three: a block touches three at most.
+/// Appends of one small needle each, after the first three needles. A block touches at most three.
 const APPENDS: usize = 6;
-/// Each in a batch of its own.
+/// Each delete has its own batch.
 const DELETES: usize = 2;
-/// A bit of each such part of a file flips. The header of a needle and that of its batch in front of it are as long together, so one of
-/// the two is hit, and its name lost.
+/// One bit is flipped in each part of this size. A needle's header and the batch header before it have this
+/// size together, so one of the two is hit and names are lost.
 const PART_BYTES: u64 = 2 * HEADER_BYTES as u64;
 
-/// A machine whose process has ended so, with more on its disk than before.
+/// A machine after more appends and deletes, whose process stopped with step `end`.
 fn ended(before: Before, end: Step, trust: Trust) -> Verdict<Machine> {
     let mut machine = before.machine(trust, Choices::first())?;
     let more = [Step::Append; APPENDS].into_iter().chain([Step::Delete; DELETES]).chain([end]);
@@ -27,7 +28,7 @@ fn ended(before: Before, end: Step, trust: Trust) -> Verdict<Machine> {
 pub(super) fn damage() -> Verdict<Tried> {
     let mut tried = Tried::default();
     for before in [Before::Small, Before::Large, Before::Sealed] {
-        // With a checkpoint of everything, and without.
+        // With and without a complete checkpoint.
         for end in [Step::Restart, Step::Kill] {
             let machine = ended(before, end, Trust::MediumBad)?;
             tried.workloads += 1;
@@ -53,7 +54,7 @@ fn spoiled(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId
     let mut machine = machine.with(image.clone(), &machine.expected);
     let started = machine.start();
     let Some(process) = &machine.process else {
-        // Whose the directory is, and what must be in it: without that it says so, and does not start.
+        // Startup must fail with an error if the node file or the inventory is corrupt.
         let is_vital = path.ends_with("node") || path.ends_with("inventory");
         return if is_vital { Ok(()) } else { started };
     };
@@ -66,12 +67,12 @@ fn spoiled(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId
     ensure(machine.unreadable <= most, || format!("{} needles can't be read", machine.unreadable))?;
     let is_seen = machine.unreadable == 0 || is_found(&machine, image, id)?;
     ensure(is_seen, || "reading all of it through does not show what can't be read".to_owned())?;
-    // Nobody else has what is damaged: it must not be taken for whole, nor left out.
+    // No other replica has the corrupt needle. Compaction must neither treat it as intact nor drop it.
     machine.step(Step::Compact, id)?;
     machine.judge()
 }
 
-/// Whether a start, or else a pass through a volume that nobody has read from, says that something of it is damaged.
+/// Whether startup, or a scrub before any read, detects corruption.
 fn is_found(machine: &Machine, image: Image, id: VolumeId) -> Verdict<bool> {
     let mut machine = machine.with(image, &machine.expected);
     if machine.open().is_err() || machine.has_broken() {
@@ -88,8 +89,8 @@ fn a_flipped_bit_costs_what_it_hits_and_nothing_more() {
     println!("{:?}", damage().unwrap());
 }
 
-/// What a medium gives wrongly once costs nothing, but that a start may say what it has read and leave it to the next one. Nor does
-/// it cost anything that only a part of what is read is cached.
+/// A transient bad read loses nothing, although that startup may fail and leave the volume to the next one.
+/// Partly cached reads lose nothing either.
 pub(super) fn odd_reads() -> Verdict<Tried> {
     let mut tried = Tried::default();
     for before in BEFORE {
@@ -111,7 +112,7 @@ pub(super) fn odd_reads() -> Verdict<Tried> {
     Ok(tried)
 }
 
-/// Whether there were so many reads.
+/// Corrupts the read that follows `after` good ones. Returns false if startup made fewer reads.
 fn misread(machine: &Machine, after: u32, byte: u8) -> Verdict<bool> {
     let mut machine = machine.with(machine.disk.image(), &machine.expected);
     let reads = if is_broken(Rule::ReadAgain) { 2 } else { 1 };
@@ -120,7 +121,7 @@ fn misread(machine: &Machine, after: u32, byte: u8) -> Verdict<bool> {
     if machine.disk.misreads_left() == reads {
         return Ok(false);
     }
-    // A start that has given up after the first leaves none to the next.
+    // Clear any remaining bad reads, in case startup failed after the first.
     machine.disk.misread(Misreads { after: 0, reads: 0, byte });
     if is_open {
         machine.look(true)?;

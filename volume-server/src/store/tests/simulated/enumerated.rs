@@ -1,24 +1,24 @@
-//! Every short workload, cut short everywhere, on all that could be left of it.
+//! Enumerates short workloads, interrupts each at every point, and checks the disk states that could result.
 
 use super::*;
 use hay_simulated_disk::Failure;
 use steps::STEPS;
 
-/// What was done before.
+/// The initial state of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Before {
     Nothing,
-    /// A volume of small contents, zeroed ahead, with needles.
+    /// A zero-filled volume of small contents, with needles.
     Small,
-    /// One that grows.
+    /// A volume of large contents, whose file grows with each append.
     Large,
     Sealed,
-    /// One that can't be written to since a sync failed.
+    /// A volume that is read-only after a failed sync.
     Failed,
     Filling,
-    /// One that is being written anew beside what can't be written to.
+    /// A read-only volume that is being rebuilt.
     Anew,
-    /// One that is being compacted; something was deleted before, and something since.
+    /// A volume that is being compacted, with deletes before and during the compaction.
     Compacting,
 }
 
@@ -66,24 +66,24 @@ impl Before {
     }
 }
 
-/// How thoroughly.
+/// The bounds of the enumeration.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
-    /// Steps of the longest workloads.
+    /// The maximum number of steps in a workload.
     pub steps: usize,
-    /// Of what is unsynced at a crash, so many different parts at most survive.
+    /// The maximum number of subsets of unsynced data that are tried as survivors of a power failure.
     pub survivors: usize,
 }
 
-/// What was tried.
+/// Counts of the cases tested.
 #[derive(Debug, Default)]
 pub(super) struct Tried {
     pub workloads: usize,
-    /// Crashes, or calls that failed.
+    /// Crashes or failed calls.
     pub cuts: usize,
 }
 
-/// What is done, and what is then to be looked at closely.
+/// A sequence of setup steps, followed by the step under test.
 struct Workload {
     before: Before,
     first: Vec<Step>,
@@ -91,7 +91,7 @@ struct Workload {
 }
 
 impl Workload {
-    /// All but the last step done.
+    /// Runs all steps except the last.
     fn prepared(&self, trust: Trust, choices: Choices) -> Verdict<Machine> {
         let mut machine = self.before.machine(trust, choices)?;
         for step in &self.first {
@@ -105,7 +105,7 @@ impl Workload {
     }
 }
 
-/// All workloads of up to so many steps. `judge` says whether there was anything to do for the last of them.
+/// Calls `judge` on every workload of up to `steps` steps. It returns whether the last step had any effect.
 fn each_workload(before: Before, steps: usize, mut judge: impl FnMut(&Workload) -> Verdict<bool>) -> Verdict {
     let mut open: Vec<Vec<Step>> = vec![Vec::new()];
     while let Some(first) = open.pop() {
@@ -121,7 +121,7 @@ fn each_workload(before: Before, steps: usize, mut judge: impl FnMut(&Workload) 
     Ok(())
 }
 
-/// A crash at every change of every last step.
+/// Crashes at every disk change of each workload's last step.
 pub(super) fn crashes(before: Before, extent: Extent) -> Verdict<Tried> {
     let mut tried = Tried::default();
     each_workload(before, extent.steps, |workload| {
@@ -145,7 +145,7 @@ pub(super) fn crashes(before: Before, extent: Extent) -> Verdict<Tried> {
     Ok(tried)
 }
 
-/// The process is killed, or the power fails and so many different parts of what was not synced survive.
+/// Checks `image` after a kill, and after power failures with up to `survivors` subsets of the unsynced data.
 fn cut(machine: &Machine, image: &Image, expected: &Expected, survivors: usize) -> Verdict<usize> {
     machine.with(image.clone(), expected).judge().map_err(|wrong| format!("killed: {wrong}"))?;
     if survivors == 0 || !image.has_unsynced() {
@@ -161,7 +161,7 @@ fn cut(machine: &Machine, image: &Image, expected: &Expected, survivors: usize) 
     verdict.map(|()| cuts + 1)
 }
 
-/// Every call of every last step fails, with each error; the process goes on, and is killed later.
+/// Fails every call of each workload's last step, with each error. The process continues and is killed later.
 pub(super) fn failures(before: Before, steps: usize) -> Verdict<Tried> {
     let mut tried = Tried::default();
     each_workload(before, steps, |workload| {
@@ -172,7 +172,8 @@ pub(super) fn failures(before: Before, steps: usize) -> Verdict<Tried> {
         tried.workloads += usize::from(is_done);
         for number in 0..if is_done { calls } else { 0 } {
             for failure in [Failure::Io, Failure::Full] {
-                // Of a write nothing is done, or almost all; what a sync has dropped is still read, or is not.
+                // A failed write stores nothing or almost everything. Data that a failed sync dropped may or
+                // may not stay readable.
                 for choices in [Choices::first(), Choices::last()] {
                     let wrong = |wrong| format!("call {number} fails ({failure:?}): {wrong}");
                     let mut machine = workload.prepared(Trust::CallsFail, choices)?;
@@ -187,7 +188,7 @@ pub(super) fn failures(before: Before, steps: usize) -> Verdict<Tried> {
     Ok(tried)
 }
 
-/// After a call has failed: what was acknowledged is there, now and later.
+/// Checks that everything acknowledged survives a failed call, both now and after a crash.
 fn go_on(mut machine: Machine) -> Verdict {
     if machine.process.is_some() && !machine.has_broken() {
         machine.look(false)?;

@@ -1,5 +1,5 @@
-//! Every bit of every file flips, one at a time: whoever checks the directory is told of it, and a server that starts on it loses
-//! nothing but what it hits.
+//! Flips every bit of every file, one at a time. The offline check must report it, and a server must lose
+//! only what the flip hits.
 
 use std::ffi::OsStr;
 
@@ -8,13 +8,13 @@ use hay_needle::{BLOCK_BYTES, HEADER_BYTES, SUPERBLOCK_BYTES, front_len};
 use super::*;
 use crate::store::check::Directory;
 
-/// A machine that stands still, with needles of which one was deleted. `end`: how its last process did: after [`Step::Restart`] a
-/// checkpoint knows of all, after [`Step::Kill`] nothing does.
+/// A stopped machine with several needles, one of them deleted. `end` is how its process stopped:
+/// [`Step::Restart`] leaves a complete checkpoint, and [`Step::Kill`] does not.
 pub(super) fn stopped(id: VolumeId, is_sealed: bool, end: Step) -> Verdict<Machine> {
     let mut machine = Machine::new(Choices::first(), Trust::MediumBad);
     machine.start()?;
     machine.create(id)?;
-    // With padding of every kind.
+    // The lengths need different amounts of padding.
     machine.append(id, &[1, 0], 0)?;
     machine.append(id, &[70], 0)?;
     if is_sealed {
@@ -44,13 +44,13 @@ fn flipped(machine: &Machine, image: &Image, path: &Path, bit: u64) -> Verdict {
     let mut machine = machine.with(image, &machine.expected);
     is_told(&machine.disk, path)?;
     let started = machine.start();
-    // Without knowing whose the directory is, and what must be in it, it does not start.
+    // The store does not start without a valid node file and inventory.
     if path.ends_with("node") || path.ends_with("inventory") {
         return ensure(started.is_err() && machine.process.is_none(), || "it starts".to_owned());
     }
     started?;
     ensure(!machine.has_broken(), || "the volume can't be opened".to_owned())?;
-    // The last batch, if that can't be told from a torn write.
+    // The whole last batch is lost if the flip looks like a torn write.
     let most = if path.extension() == Some(OsStr::new("vol")) { 2 } else { 0 };
     ensure(machine.unreadable <= most, || format!("{} needles can't be read", machine.unreadable))
 }
@@ -86,8 +86,8 @@ fn every_flipped_bit_of_records_that_no_checkpoint_knows_is_told_and_costs_what_
     flip_all(&machine, &["00000008.vol"], SUPERBLOCK_BYTES);
 }
 
-/// A bit of every few bytes of a needle that is longer than a block, and every bit in front of its data, flips under a process that
-/// reads one byte. All of them: `hay_needle`'s tests.
+/// In a needle longer than a block, flips every bit before the data and one bit of every few data bytes, and
+/// reads one byte each time. `hay_needle`'s tests flip all bits.
 pub(super) fn of_a_long_needle() -> Verdict {
     let mut machine = Machine::new(Choices::first(), Trust::MediumBad);
     machine.start()?;
@@ -102,14 +102,14 @@ pub(super) fn of_a_long_needle() -> Verdict {
         runtime.block_on(async { store.locate(LARGE, key, cookie).await?.read(span).await })
     };
     let path = vol(Path::new(DIR), LARGE);
-    // Behind the marker of its batch.
+    // The record follows its batch header.
     let record = SUPERBLOCK_BYTES + HEADER_BYTES;
     let front = front_len(len as u32);
     let flip = |at: usize, bit: usize| {
         machine.disk.spoil(|image| image.flip_bit(&path, (8 * (record + at) + bit) as u64));
     };
     for at in (0..front).chain((front..front + len).step_by(5)) {
-        // Each block has four bytes of sum behind the header.
+        // Each block has a 4-byte checksum after the header.
         let block = if at < front { at.saturating_sub(HEADER_BYTES) / 4 } else { (at - front) / BLOCK_BYTES };
         for bit in if at < front { 0..8 } else { at % 8..at % 8 + 1 } {
             flip(at, bit);

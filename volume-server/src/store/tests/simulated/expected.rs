@@ -1,4 +1,4 @@
-//! What must be there: a reference model of the store, which knows what was acknowledged and what may have happened.
+//! A reference model of the store, which tracks what was acknowledged and what may or may not have happened.
 
 use std::collections::BTreeMap;
 
@@ -9,48 +9,49 @@ use super::*;
 /// A needle's name.
 pub(super) type Name = (NeedleKey, Cookie);
 
-/// What is known of a needle that was sent.
+/// The model's state of a needle that was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// Acknowledged, or read by somebody: it stays.
+    /// Acknowledged, or returned by a read. It must stay readable.
     Stored,
-    /// Read by somebody in a volume that can't be written to, and never acknowledged. Nothing of such a volume is made durable: it
-    /// stays until the power fails.
+    /// Never acknowledged, but returned by a read from a read-only volume. Such a volume is not synced, so
+    /// the needle must stay readable only until a power failure.
     Seen,
-    /// Nobody was told that it is stored.
+    /// Sent but not acknowledged.
     Unknown,
-    /// It was to be deleted, and nobody was told that it is. In a volume that can't be written to since then it is read, and may be
-    /// gone after the next start: that finds its tombstone, or does not.
+    /// Its deletion was requested but not acknowledged. If the volume has been read-only since, the needle is
+    /// still readable, and may vanish at the next startup if its tombstone is found.
     Condemned,
-    /// That was acknowledged, too: it never comes back.
+    /// Its deletion was acknowledged. It must never reappear.
     Deleted,
 }
 
-/// One volume. Where it is not known what became of a change, the field holds `None`, and the next look decides.
+/// The model of one volume. A field is `None` while the outcome of a change is unknown, until a later
+/// comparison observes it.
 #[derive(Debug, Clone)]
 pub(super) struct ExpectedVolume {
     pub is_made: Option<bool>,
     pub is_sealed: Option<bool>,
     pub is_filling: Option<bool>,
-    /// Read-only for a fault.
+    /// Read-only because of a fault.
     pub has_failed: Option<bool>,
-    /// The highest that was acknowledged, or seen.
+    /// The highest epoch acknowledged or observed.
     pub epoch: Epoch,
-    /// The highest that was sent.
+    /// The highest epoch sent.
     pub epoch_sent: Epoch,
-    /// Of the orders that named its members, one of these was the last that counts.
+    /// The epochs of the commands whose member lists may be the current one.
     pub members_of: Vec<Epoch>,
-    /// With their lengths.
+    /// The length and state of each needle.
     pub needles: BTreeMap<Name, (usize, Fate)>,
-    /// It is being written anew: what the new file has got.
+    /// During a rebuild, the needles that the new file holds.
     pub anew: Option<BTreeMap<Name, usize>>,
-    /// The medium has changed something of its files, for good.
+    /// The disk has permanently corrupted one of its files.
     pub is_spoiled: bool,
-    /// Its state file was damaged, and then repaired.
+    /// Its state file was corrupted and then repaired.
     pub may_have_new_state: bool,
 }
 
-/// Each order that names members names others.
+/// A distinct member list for each epoch.
 pub(super) fn members(of: Epoch) -> Vec<NodeId> {
     (1..4).map(|number| NodeId::from_random(u128::from(of.0 * 10 + number))).collect()
 }
@@ -58,7 +59,7 @@ pub(super) fn members(of: Epoch) -> Vec<NodeId> {
 pub(super) type Expected = BTreeMap<VolumeId, ExpectedVolume>;
 
 impl ExpectedVolume {
-    /// Of which nobody knows yet whether it is made.
+    /// A volume whose creation has an unknown outcome.
     pub fn new() -> Self {
         Self {
             is_made: None,
@@ -75,18 +76,19 @@ impl ExpectedVolume {
         }
     }
 
-    /// A bad medium costs only what it has changed for good. What it gave wrongly once is read again.
+    /// Relaxes the checks for a bad disk only if this volume is permanently corrupt. Transient bad reads must
+    /// be retried.
     fn trusted(&self, trust: Trust) -> Trust {
         if self.is_spoiled { trust } else { trust.min(Trust::CallsFail) }
     }
 
-    /// What was not durable may be gone.
+    /// Needles that were never made durable may now be gone.
     pub fn lose_power(&mut self) {
         let seen = self.needles.values_mut().filter(|(_, fate)| *fate == Fate::Seen);
         seen.for_each(|(_, fate)| *fate = Fate::Unknown);
     }
 
-    /// Whether writers may append, where that is certain.
+    /// Whether writers may append, or `None` if that is uncertain.
     pub fn is_open(&self) -> Option<bool> {
         let is_missing = self.is_made.map(|is_made| !is_made);
         let hinders = [is_missing, self.is_sealed, self.is_filling, self.has_failed];
@@ -96,12 +98,12 @@ impl ExpectedVolume {
         }
     }
 
-    /// All that may be there.
+    /// All needles that may exist.
     pub fn alive(&self) -> impl Iterator<Item = (&Name, &(usize, Fate))> {
         self.needles.iter().filter(|(_, (_, fate))| *fate != Fate::Deleted)
     }
 
-    /// Sends needles of which nobody knows what will become.
+    /// Records needles as sent, with an unknown outcome.
     pub fn send(&mut self, needles: &[(Name, usize)]) {
         for (name, len) in needles {
             self.needles.entry(*name).or_insert((*len, Fate::Unknown));
@@ -113,15 +115,14 @@ impl ExpectedVolume {
     }
 }
 
-/// How much may go wrong besides crashes.
+/// The faults that may occur in addition to crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trust {
-    /// Nothing: all that was acknowledged is read, and every volume takes appends that did before.
+    /// None. Every acknowledged needle is readable, and writable volumes stay writable.
     CrashesAlone,
-    /// Calls fail: a volume may be read-only, and says why.
+    /// Disk calls fail. A volume may become read-only, with a reason.
     CallsFail,
-    /// The medium is bad: what was acknowledged may be damaged where a bit has flipped, and is called that. It is never called
-    /// absent.
+    /// The disk also corrupts data. An acknowledged needle may be reported as corrupt, but never as absent.
     MediumBad,
 }
 
@@ -129,8 +130,9 @@ pub(super) fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-/// Compares all that a store says of itself and its needles, and learns from it what was not known. What was seen once must
-/// stay: somebody may have acted on it. Gives the number of acknowledged needles that can't be read.
+/// Compares the store's volumes and needles with the model, and resolves unknown outcomes from what it
+/// observes. Anything observed once must persist, because a client may have acted on it. Returns the number
+/// of acknowledged needles that are unreadable.
 pub(super) async fn look(
     store: &Store,
     expected: &mut Expected,
@@ -148,7 +150,7 @@ pub(super) async fn look(
         let trust = volume.trusted(trust);
         let Some(info) = infos.iter().find(|info| info.id == *id) else {
             ensure(volume.is_made != Some(true), || about("it is gone".to_owned()))?;
-            // One whose making failed may be there when the next process looks.
+            // A volume whose creation failed may still appear at the next startup.
             volume.is_made = volume.is_made.or(is_fresh.then_some(false));
             continue;
         };
@@ -168,7 +170,7 @@ fn compare(
     is_fresh: bool,
 ) -> Verdict {
     if volume.may_have_new_state && state.members.is_empty() {
-        // One that was made of nothing: the volume is read, and that is all.
+        // A state file recreated by a repair must make the volume read-only.
         let takes_nothing = state.read_only.is_some() && state.incomplete;
         return ensure(takes_nothing, || format!("it relies on a state that nobody knows: {state:?}"));
     }
@@ -184,7 +186,7 @@ fn compare(
         learn(&mut volume.is_filling, info.filling, "being filled")?;
     }
     if trust > Trust::CrashesAlone {
-        // It may not have been able to write down that it is.
+        // The store may have failed to persist the read-only flag.
         volume.has_failed = Some(info.read_only.is_some());
     }
     learn(&mut volume.has_failed, info.read_only.is_some(), "read-only")?;
@@ -216,7 +218,7 @@ async fn read_all(
         match store.read(info.id, key, cookie).await {
             Ok(needle) => {
                 ensure(needle.data == content(*name, *len), || format!("{name:?} differs"))?;
-                // Its tombstone is lost then.
+                // On a bad disk, the tombstone may be lost.
                 ensure(*fate != Fate::Deleted || trust == Trust::MediumBad, || {
                     format!("{name:?} was deleted")
                 })?;
@@ -238,7 +240,7 @@ async fn read_all(
                 unreadable += 1;
             }
         }
-        // Another needle: the same key does not make it this one.
+        // The same key with another cookie names a different needle.
         let other = store.read(info.id, key, Cookie(cookie.0 ^ 0x55)).await;
         ensure(other.is_err(), || format!("{name:?} is read by another cookie"))?;
     }
@@ -248,7 +250,7 @@ async fn read_all(
     Ok(unreadable)
 }
 
-/// Tries what writers do: what must be taken is taken, and nothing else.
+/// Tries appends, and checks that exactly the valid ones are accepted.
 pub(super) async fn probe(store: &Store, expected: &mut Expected, trust: Trust, sent: &mut u128) -> Verdict {
     for (id, volume) in expected.iter_mut() {
         let Some(is_open) = volume.is_open() else { continue };

@@ -1,4 +1,5 @@
-//! The store on a simulated disk (its fault model: `simulated-disk/src/lib.rs`), against a reference model.
+//! Tests the store on a simulated disk against a reference model. See `simulated-disk/src/lib.rs` for the
+//! fault model.
 
 mod any_bytes;
 mod broken_rules;
@@ -20,12 +21,12 @@ use crate::store::rules::{Rule, is_broken};
 use expected::{Expected, ExpectedVolume, Name, Trust, ensure, members};
 use steps::Step;
 
-/// What is wrong, for people.
+/// A result whose error describes the violation.
 type Verdict<T = ()> = Result<T, String>;
 
 const DIR: &str = "/d";
 
-/// Files of a volume without which something of it is lost.
+/// The extensions of the files whose corruption loses data.
 const VITAL: [&str; 2] = ["vol", "tombstones"];
 
 fn content((key, cookie): Name, len: usize) -> Bytes {
@@ -36,42 +37,42 @@ fn new_needle(name: Name, len: usize, epoch: Epoch) -> NewNeedle {
     NewNeedle::new(epoch, name.0, name.1, 2, vec![content(name, len)], None).unwrap()
 }
 
-/// How much a longer run is told to do.
+/// Reads a number from an environment variable, which configures longer runs.
 fn told(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-/// `HAY_LOG=debug`: all calls of the disk, and what the store says.
+/// With `HAY_LOG=debug`, logs every disk call and the store's own messages.
 fn log_if_told() {
     if std::env::var_os("HAY_LOG").is_some() {
         hay_common::telemetry::start(hay_common::telemetry::LogFormat::Text, || None);
     }
 }
 
-/// A running store. All that it does, it does when it is asked, on the thread of whoever asks.
+/// A running store. All its work runs on the calling thread, during calls.
 struct Process {
     store: Store,
-    // Dropped last: the store's appenders live in it.
+    // Dropped last, because the store's appenders run in it.
     runtime: Runtime,
 }
 
-/// A machine with its disk, and what must be on it.
+/// A simulated machine: its disk, its process and the model of what the disk must hold.
 struct Machine {
     disk: SimulatedDisk,
     process: Option<Process>,
     expected: Expected,
-    /// The same as it was while the last step was under way.
+    /// The model as it was while the last step was running.
     during: Expected,
     trust: Trust,
-    /// Who the server is: that must not change.
+    /// The server's id, which must never change.
     node: Option<NodeId>,
-    /// Processes so far: each has random numbers of its own.
+    /// The number of processes started. Each gets its own random seed.
     starts: u64,
-    /// Needles so far.
+    /// The number of needles sent.
     sent: u128,
-    /// Acknowledged needles that the last look could not read.
+    /// Acknowledged needles that the last comparison could not read.
     unreadable: usize,
-    /// Of this volume a compaction is half-way.
+    /// The volume with a compaction in progress.
     compacting: Option<VolumeId>,
 }
 
@@ -91,14 +92,14 @@ impl Machine {
         }
     }
 
-    /// The same machine with this on its disk, not started yet.
+    /// A stopped copy of this machine with `image` on its disk.
     fn with(&self, image: Image, expected: &Expected) -> Self {
         let disk = SimulatedDisk::with(image, Choices::first());
         let expected = expected.clone();
         Self { disk, process: None, during: Expected::new(), expected, ..*self }
     }
 
-    /// The same machine, not started yet, after the power has failed with this on its disk.
+    /// A stopped copy of this machine after a power failure with `image` on its disk.
     fn without_power(&self, image: &Image, expected: &Expected, choices: &mut Choices) -> Self {
         let mut machine = self.with(image.after_power_loss(choices), expected);
         machine.expected.values_mut().for_each(ExpectedVolume::lose_power);
@@ -110,7 +111,7 @@ impl Machine {
         self.expected.values_mut().for_each(ExpectedVolume::lose_power);
     }
 
-    /// Kills the process, if there is one, and starts another on what is there.
+    /// Kills any running process and starts a new one on the same disk.
     fn open(&mut self) -> Result<(), StoreError> {
         (self.process, self.compacting) = (None, None);
         self.expected.values_mut().for_each(|volume| volume.anew = None);
@@ -119,7 +120,7 @@ impl Machine {
             self.disk.lie(Lie::Named(".new"));
         }
         let config = StoreConfig {
-            // Little, so that what happens at its end happens often.
+            // Keep these small, so that zero-filling and checkpoints happen often.
             zero_ahead_bytes: 4 << 10,
             checkpoint_every_bytes: 2 << 10,
             reserve_bytes: 0,
@@ -135,7 +136,7 @@ impl Machine {
         Ok(())
     }
 
-    /// As [`Machine::open`], and compares what is there.
+    /// Like [`Machine::open`], and compares the store with the model.
     fn start(&mut self) -> Verdict {
         self.open().map_err(|error| {
             let cause =
@@ -145,8 +146,8 @@ impl Machine {
         self.look(true)
     }
 
-    /// `is_fresh`: what is not known is as the process says, which has just read it. Later it may be wrong itself about an order
-    /// that failed half-way.
+    /// Compares the store with the model. With `is_fresh`, the process has just read its files, so its view
+    /// resolves unknown outcomes. Later, its view of a half-failed command may differ from the disk.
     fn look(&mut self, is_fresh: bool) -> Verdict {
         let Some(Process { store, runtime }) = &self.process else { return Ok(()) };
         let node = *self.node.get_or_insert(store.node());
@@ -166,8 +167,8 @@ impl Machine {
         runtime.block_on(expected::probe(store, &mut self.expected, self.trust, &mut self.sent))
     }
 
-    /// What the next process finds and does; and what the one after it finds where the power fails then, and takes all that is not
-    /// synced.
+    /// Restarts, then compares and probes the store. Also checks what survives a power failure that drops all
+    /// unsynced data, both after the startup and after the probe.
     fn judge(&mut self) -> Verdict {
         self.start()?;
         let shown = self.disk.image();

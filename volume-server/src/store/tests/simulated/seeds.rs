@@ -1,13 +1,13 @@
-//! Long workloads from a seed, with everything that a disk does wrong mixed in.
+//! Long seeded workloads with every kind of disk fault.
 
 use steps::STEPS;
 
 use super::*;
 
-/// Steps of one seed.
+/// The number of steps per seed.
 const LENGTH: u32 = 60;
 
-/// What a seed did, in two numbers: all calls of the disk, and what was on it in the end.
+/// The fingerprint of a run: digests of all disk calls and of the final disk contents.
 pub(super) type Trace = (u64, u64);
 
 fn odds(trust: Trust) -> Odds {
@@ -16,11 +16,11 @@ fn odds(trust: Trust) -> Odds {
     Odds { io, full, misread, rot, uncached: 6 }
 }
 
-/// Runs a seed: in a third of them processes and machines die and nothing else is wrong, in a third calls fail too, and in the
-/// rest the medium is bad besides.
+/// Runs one seed. A third of the seeds have only kills and power failures, a third add failing calls, and the
+/// rest add corruption too.
 pub(super) fn run(seed: u64) -> Verdict<Trace> {
     let trust = [Trust::CrashesAlone, Trust::CallsFail, Trust::MediumBad][seed as usize % 3];
-    // Those of the disk are others: what it is asked must not depend on what it answers.
+    // Use a separate seed from the disk's, so that the workload does not depend on the disk's random choices.
     let mut choices = Choices::seeded(!seed);
     let mut machine = Machine::new(Choices::seeded(seed), trust);
     let mut number = 0;
@@ -44,7 +44,7 @@ fn one_step(machine: &mut Machine, choices: &mut Choices) -> Verdict {
     machine.disk.die_in(dies_in);
     let id = if choices.flip() { SMALL } else { LARGE };
     machine.create(id)?;
-    // Half of all are appends: there must be something to lose.
+    // Make half of the steps appends, so that there is data to lose.
     let other = STEPS[choices.of(STEPS.len() as u32) as usize];
     machine.step(if choices.flip() { Step::AppendMany } else { other }, id)?;
     machine.disk.set_odds(Odds::default());
@@ -54,7 +54,7 @@ fn one_step(machine: &mut Machine, choices: &mut Choices) -> Verdict {
             machine.lose_power();
         }
         let started = machine.start();
-        // On a bad medium it may say what is wrong instead, and then this seed is over.
+        // On a corrupt disk, startup may fail with an error, which ends this run.
         let may_refuse = machine.trust == Trust::MediumBad && machine.process.is_none();
         return if may_refuse { Ok(()) } else { started };
     }

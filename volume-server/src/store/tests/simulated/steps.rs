@@ -1,34 +1,35 @@
-//! What can be done to a store. A new operation is an entry in [`STEPS`] and an arm in [`Machine::step`].
+//! The operations of a simulated workload. To add one, add an entry to [`STEPS`] and a match arm to
+//! [`Machine::step`].
 
 use super::*;
 use expected::Fate;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// One needle.
+    /// Appends one needle.
     Append,
-    /// Several at once, over some blocks.
+    /// Appends several needles in one batch that spans disk blocks.
     AppendMany,
-    /// By a writer with a newer lease.
+    /// Appends with a newer epoch.
     AppendNewer,
-    /// The oldest needle that is stored, and one that is not there.
+    /// Deletes the oldest stored needle, and one that does not exist.
     Delete,
-    /// The volume, or another one of the other class.
+    /// Creates the volume or, if it exists, the one of the other class.
     Create,
     Seal,
     Checkpoint,
-    /// Read through, to see whether it is whole.
+    /// Scrubs the whole volume.
     Scrub,
-    /// Stops in order, and starts.
+    /// Shuts down cleanly and restarts.
     Restart,
-    /// Killed, and starts on what it had written, synced or not.
+    /// Kills the process and restarts on everything that it wrote, synced or not.
     Kill,
-    /// To be completed, or where it can't be written to, written anew.
+    /// Starts a fill, or a rebuild if the volume is read-only.
     BeginFill,
     Fill,
     FinishFill,
     AbortFill,
-    /// Up to where everything is copied: what is done next comes in the middle.
+    /// Runs a compaction through its copy phase, so that the next step happens in the middle of it.
     CompactInPart,
     Compact,
 }
@@ -57,7 +58,8 @@ fn class(id: VolumeId) -> SizeClass {
 }
 
 impl Machine {
-    /// Does it to volume `id`, and compares the answer. False where it makes no sense now: nothing was done then.
+    /// Runs a step on volume `id` and checks the result. Returns false and does nothing if the step does not
+    /// apply in the current state.
     pub fn step(&mut self, step: Step, id: VolumeId) -> Verdict<bool> {
         match step {
             Step::Append => self.append(id, &[100], 0),
@@ -73,7 +75,7 @@ impl Machine {
             Step::Scrub => self.scrub(id),
             Step::Restart => {
                 self.during = self.expected.clone();
-                // It answers nothing.
+                // Closing has no result to check.
                 let _ = self.ask(|store| {
                     store.close();
                     Ok(())
@@ -90,15 +92,15 @@ impl Machine {
         }
     }
 
-    /// Calls what blocks.
+    /// Makes a blocking call on the store.
     pub fn ask<T>(&self, work: impl FnOnce(&Store) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let Some(Process { store, runtime }) = &self.process else { return Err(StoreError::Closed(SMALL)) };
         let _inside = runtime.enter();
         work(store)
     }
 
-    /// Gives an order about a volume. `about` makes of what is expected what holds while nobody knows the outcome. The answer, if
-    /// it is a good one.
+    /// Runs a command on a volume. `about` first updates the model to allow either outcome. Returns the
+    /// result if the command succeeded.
     fn order<T>(
         &mut self,
         id: VolumeId,
@@ -117,7 +119,7 @@ impl Machine {
         self.expected.entry(id).or_insert_with(ExpectedVolume::new)
     }
 
-    /// Whether an order may have been refused.
+    /// Checks that the injected faults allow a command to fail.
     fn refused(&self, error: &dyn std::error::Error) -> Verdict {
         let may_be = self.trust > Trust::CrashesAlone || self.disk.has_died();
         ensure(may_be, || format!("refused: {error}, {:?}", error.source()))
@@ -127,10 +129,10 @@ impl Machine {
         self.during = self.expected.clone();
         match self.open() {
             Err(error) => self.refused(&error)?,
-            // What could not be opened because a call failed waits for the next start.
+            // A volume that could not be opened because of a failed call stays broken until the next startup.
             Ok(()) if self.disk.has_died() || self.trust > Trust::CrashesAlone && self.has_broken() => {}
             Ok(()) => {
-                // What is compared is what this process has made of a bad medium, not what the comparison does.
+                // Stop injecting faults, so that the comparison sees only their effect on the startup.
                 self.disk.set_odds(Odds::default());
                 self.look(true)?;
             }
@@ -142,19 +144,19 @@ impl Machine {
         self.process.as_ref().is_some_and(|process| !process.store.broken().is_empty())
     }
 
-    /// A volume as it is expected, if it is there and can be worked on.
+    /// Returns the model of a volume, if it exists and satisfies `fits`.
     fn ready(&self, id: VolumeId, fits: impl Fn(&ExpectedVolume) -> bool) -> Option<ExpectedVolume> {
         self.process.as_ref()?;
         self.expected.get(&id).filter(|volume| volume.is_made == Some(true) && fits(volume)).cloned()
     }
 
-    /// One of two needles has the key of the one before.
+    /// Every second needle has the same key as the previous one.
     fn new_name(&mut self) -> Name {
         self.sent += 1;
         (NeedleKey(self.sent / 2), Cookie(1 + (self.sent % 2) as u32))
     }
 
-    /// Sends needles, and says which were stored.
+    /// Sends needles and returns which were stored.
     fn send(
         &mut self,
         id: VolumeId,
@@ -179,7 +181,7 @@ impl Machine {
         Ok(answers.iter().map(Result::is_ok).collect())
     }
 
-    /// Needles of these lengths at once, by a writer whose lease is so much newer.
+    /// Appends needles of these lengths in one batch, with an epoch `newer` above the volume's.
     pub fn append(&mut self, id: VolumeId, lengths: &[usize], newer: u64) -> Verdict<bool> {
         let Some(volume) = self.ready(id, |volume| volume.is_open() == Some(true)) else { return Ok(false) };
         let epoch = Epoch(volume.epoch.0 + newer);
@@ -197,7 +199,7 @@ impl Machine {
     }
 
     fn delete(&mut self, id: VolumeId) -> Verdict<bool> {
-        // While another file is being written anew this one takes no changes.
+        // A volume that is being filled or rebuilt accepts no deletes.
         let Some(volume) =
             self.ready(id, |volume| [volume.is_filling, volume.has_failed] == [Some(false); 2])
         else {
@@ -211,11 +213,12 @@ impl Machine {
         let Ok(answer) = self.ask(|store| Ok(store.delete(id, names))) else { return Ok(true) };
         let deleted = match &answer {
             Ok(count) => *count,
-            // The other one is not known, and may be what was lost.
+            // The second name is unknown, so it could be among the lost records.
             Err(DeleteError::Lost { deleted, .. }) => *deleted,
             Err(error) => return self.refused(error).map(|()| true),
         };
-        // One whose header could not be read when the volume was opened may be there again later: it is not called deleted.
+        // A needle whose header was unreadable at startup may reappear later, so it does not count as
+        // deleted.
         let is_lost = deleted == 0 && answer.is_err() && self.trust == Trust::MediumBad;
         ensure(deleted == 1 || is_lost, || format!("{deleted} needles were deleted: {answer:?}"))?;
         let fate = if is_lost { Fate::Stored } else { Fate::Deleted };
@@ -236,7 +239,7 @@ impl Machine {
         Ok(true)
     }
 
-    /// From now on the volume can't be written to.
+    /// Makes the volume read-only.
     pub fn fail(&mut self, id: VolumeId) {
         if let Some(volume) = self.process.as_ref().and_then(|process| process.store.volume(id)) {
             volume.fail("a sync failed");
@@ -273,7 +276,7 @@ impl Machine {
         Ok(written == Some(true))
     }
 
-    /// Nothing is called damaged but what a bad medium has spoiled, or a sync that failed has dropped.
+    /// A scrub may report corruption only on a bad disk, or for data that a failed sync dropped.
     fn scrub(&mut self, id: VolumeId) -> Verdict<bool> {
         if self.ready(id, |volume| volume.is_filling == Some(false)).is_none() || self.has_broken() {
             return Ok(false);
@@ -295,7 +298,7 @@ impl Machine {
         else {
             return Ok(false);
         };
-        // The compaction gives way.
+        // A fill cancels the compaction.
         self.compacting = self.compacting.filter(|other| *other != id);
         let epoch = Epoch(volume.epoch.0 + 1);
         let has_failed = volume.has_failed == Some(true);
@@ -313,7 +316,7 @@ impl Machine {
                 (volume.epoch, volume.members_of) = (epoch, vec![epoch]);
             }
             Some(Begun::Anew) => {
-                // One that could not be opened may be found whole by the next start.
+                // A volume that could not be opened may be intact at the next startup.
                 ensure(has_failed || self.trust > Trust::CrashesAlone, || "it is written anew".to_owned())?;
                 let volume = self.volume(id);
                 volume.has_failed = volume.has_failed.filter(|_| has_failed);
@@ -325,9 +328,9 @@ impl Machine {
         Ok(true)
     }
 
-    /// One needle that only others had; and to a file that is written anew all that it lacks.
+    /// Fills in one needle that only other replicas had. A rebuild also gets all the needles that it lacks.
     fn fill(&mut self, id: VolumeId) -> Verdict<bool> {
-        // One that was sealed when its end was cut short is begun again first.
+        // A volume left sealed by an interrupted finish needs a new `BeginFill` first.
         let takes_more = |volume: &ExpectedVolume| volume.anew.is_some() || volume.is_sealed == Some(false);
         let ready = self.ready(id, |volume| is_being_filled(volume) && takes_more(volume));
         let Some(volume) = ready else { return Ok(false) };
@@ -350,7 +353,7 @@ impl Machine {
         Ok(true)
     }
 
-    /// With all that was acknowledged: what a file that is written anew still lacks is copied first.
+    /// Finishes a fill, after copying any needles that a rebuild still lacks.
     fn finish_fill(&mut self, id: VolumeId) -> Verdict<bool> {
         if self.ready(id, |volume| is_being_filled(volume) && !is_whole(volume)).is_some() {
             self.fill(id)?;
@@ -366,7 +369,7 @@ impl Machine {
             volume.members_of.push(epoch);
             volume.send(&new);
         };
-        // What a bad medium has lost of it nobody has brought back here.
+        // Needles lost to corruption were not restored by this fill.
         let incomplete = self.trust == Trust::MediumBad;
         if self.order(id, about, |store| store.finish_fill(id, epoch, incomplete))?.is_some() {
             let volume = self.volume(id);
@@ -395,7 +398,7 @@ impl Machine {
         Ok(true)
     }
 
-    /// Nothing changes by it, but that the volume is well afterwards.
+    /// A compaction changes nothing in the model, except that the volume is healthy afterwards.
     fn compact(&mut self, id: VolumeId, is_whole: bool) -> Verdict<bool> {
         let is_begun = self.compacting == Some(id);
         let fits = |volume: &ExpectedVolume| {
@@ -427,7 +430,8 @@ impl Machine {
     }
 }
 
-/// Gives how many needles are damaged, and whether the volume can't be written to for another reason.
+/// Scrubs a volume. Returns the number of corrupt needles, and whether the volume is read-only for another
+/// reason.
 pub(super) fn read_through(store: &Store, id: VolumeId) -> Result<(u32, bool), ReadError> {
     let mut pass = store.scrub(id, false)?;
     let failed = |source| ReadError::Io { volume: id, offset: 0, source };
@@ -441,7 +445,7 @@ fn is_being_filled(volume: &ExpectedVolume) -> bool {
     volume.is_filling == Some(true) || volume.anew.is_some()
 }
 
-/// Whether a file that is written anew has all that the old one may have.
+/// Whether a rebuild holds every needle that the old file may have.
 fn is_whole(volume: &ExpectedVolume) -> bool {
     volume.anew.as_ref().is_none_or(|anew| volume.alive().all(|(name, _)| anew.contains_key(name)))
 }
