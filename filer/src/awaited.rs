@@ -1,8 +1,8 @@
-//! Rows that somebody waits for, who is woken when one of them changes.
+//! Change notifications for watched rows.
 //!
-//! Whoever was told that there is nothing new may be told so again, without another look, for as long as the rows that this rested on are
-//! as they were. A filer with an engine of its own hears of each change as it is written. On a shared database others write, too: there
-//! one look at all of these rows together does for everybody who waits.
+//! A "no new changes" reply can be repeated without another read as long as the rows that it depended on are
+//! unchanged. With an embedded engine, the filer reports each change as it is written. A shared database has
+//! other writers, so the filer polls all watched rows together, once for all waiters.
 
 use std::collections::HashMap;
 
@@ -12,36 +12,36 @@ use hay_namespace::schema::keys::Key;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Rows as somebody saw them; `None` where there was none.
+/// Rows as a reader saw them. `None` means that the row was absent.
 pub(crate) type Seen = Vec<(Key, Option<Vec<u8>>)>;
 
-/// The rows that somebody waits for.
+/// The registry of watched rows.
 #[derive(Default)]
 pub(crate) struct Awaited(Mutex<HashMap<Key, Row>>);
 
 struct Row {
-    /// As it was when somebody last told.
+    /// The last reported value.
     value: Option<Vec<u8>>,
     changed: watch::Sender<()>,
 }
 
-/// Rings when one of some rows changes. A clone of one that has rung has, too.
+/// A notifier that fires when any of a set of rows changes. A clone inherits the fired state.
 #[derive(Clone)]
 pub(crate) struct Bell(Vec<watch::Receiver<()>>);
 
 impl Bell {
-    /// Whether it has rung since it was made.
+    /// Returns true if the notifier has fired since it was created or reset.
     pub fn has_rung(&self) -> bool {
-        // The other end is there for as long as somebody listens.
+        // The sender exists as long as there is a receiver.
         self.0.iter().any(|row| row.has_changed().unwrap_or(true))
     }
 
-    /// Has it ring anew: for what changes from now on.
+    /// Resets the notifier, so that only later changes fire it.
     pub fn hear(&mut self) {
         self.0.iter_mut().for_each(|row| drop(row.borrow_and_update()));
     }
 
-    /// Comes back when it rings; at once where it has.
+    /// Waits until the notifier fires. Returns immediately if it already has.
     pub async fn rung(&mut self) {
         let mut rows: FuturesUnordered<_> = self.0.iter_mut().map(|row| row.changed()).collect();
         rows.next().await;
@@ -49,7 +49,8 @@ impl Bell {
 }
 
 impl Awaited {
-    /// Listens to rows that were as `seen`. Whoever looks at them once more after this misses no change: what he does not see then rings.
+    /// Watches the rows in `seen`. A caller that rereads them after this call misses no change: any change
+    /// that it does not see fires the notifier.
     pub fn listen(&self, seen: Seen) -> Bell {
         let mut rows = self.0.lock();
         let listen = |(key, value)| {
@@ -59,7 +60,7 @@ impl Awaited {
         Bell(seen.into_iter().map(listen).collect())
     }
 
-    /// Tells how rows are now, and wakes those who listen to one that is not as it was.
+    /// Reports current row values and wakes the watchers of rows that have changed.
     pub fn tell<'r>(&self, now: impl Iterator<Item = (&'r Key, Option<&'r [u8]>)>) {
         let mut rows = self.0.lock();
         if rows.is_empty() {
@@ -73,12 +74,12 @@ impl Awaited {
         }
     }
 
-    /// Wakes everybody: how the rows are now is not known.
+    /// Wakes all watchers. Used when the current values are unknown.
     pub fn ring_all(&self) {
         self.0.lock().values().for_each(|row| row.changed.send_replace(()));
     }
 
-    /// The rows that are still listened to. The others are forgotten.
+    /// Returns the keys that still have watchers, and removes the others.
     pub fn keys(&self) -> Vec<Key> {
         let mut rows = self.0.lock();
         rows.retain(|_, row| row.changed.receiver_count() > 0);
@@ -116,7 +117,7 @@ mod tests {
         assert!(!one.has_rung());
         tell(&awaited, &[row(1, None)]);
         assert!(one.has_rung());
-        // Who saw a row before somebody told of a newer one is not left waiting.
+        // A watcher that registered with a stale value is still woken.
         let behind = awaited.listen(vec![row(2, None)]);
         tell(&awaited, &[row(2, Some(6))]);
         assert!(behind.has_rung());

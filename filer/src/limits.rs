@@ -6,87 +6,89 @@ use hay_common::limits::{CHANGES_WAIT_STEP, CHANGES_WAITING_MAX, KIB, MIB};
 
 // ---- filer ----
 
-/// Log time ticks this often when nothing else does.
+/// Interval at which log time advances when no other command advances it.
 pub const LOG_TIME_TICK: Duration = Duration::from_secs(10);
 
-// ---- filer, collection ----
+// ---- filer, garbage collection ----
 
-/// Copies that are condemned by one command, and needles deleted by one call. At most `RPC_BATCH_ITEMS_MAX`.
+/// Copies marked for deletion by one command, and needles deleted by one call. At most `RPC_BATCH_ITEMS_MAX`.
 pub const COLLECT_BATCH_MAX: usize = 512;
-/// Commands that condemn copies before their needles are deleted: more of them are in one volume then.
+/// Marking commands per round, before the needles are deleted. A larger round gives more needles per volume.
 pub const CONDEMNS_PER_ROUND: usize = 16;
-/// The collector looks for work this often, where the grace is not shorter …
+/// Poll interval of the garbage collector, unless the grace period is shorter.
 pub const COLLECT_EVERY: Duration = Duration::from_secs(30);
-/// … and never more often than this.
+/// Minimum poll interval of the garbage collector.
 pub const COLLECT_EVERY_MIN: Duration = Duration::from_millis(500);
-/// Where nothing could be done it waits ever longer, up to this.
+/// Maximum backoff of the garbage collector when it makes no progress.
 pub const COLLECT_AGAIN_MAX: Duration = Duration::from_secs(300);
-/// After a piece of work the collector rests so many times as long as that took.
+/// After each batch, the garbage collector pauses for this multiple of the batch's duration.
 pub const COLLECT_REST_FACTOR: u32 = 1;
-/// Between two looks for contents of which several tenants have copies.
+/// Interval between deduplication scans, which find contents with copies in several tenants.
 pub const MERGE_EVERY: Duration = Duration::from_secs(3600);
-/// Copies that can't be joined are read again after two hours, then after twice as long each time, up to this …
+/// Maximum backoff for copies that could not be merged. The backoff starts at two hours and doubles.
 pub const MERGE_AGAIN_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// … for so many contents. Where there are more …
+/// Maximum number of unmergeable contents whose backoff is tracked.
 pub const MERGE_UNJOINED_MAX: usize = 64 * 1_024;
-/// … so long passes between two looks at all.
+/// Interval between deduplication scans when `MERGE_UNJOINED_MAX` is exceeded.
 pub const MERGE_EVERY_FULL: Duration = Duration::from_secs(24 * 3600);
-/// Copies that are looked at in one step.
+/// Copies examined in one deduplication step.
 pub const MERGE_LOOK_MAX: usize = 4_096;
-/// Tenants that get another copy by one command.
+/// Tenants whose references one merge command moves to another copy.
 pub const MERGE_HOLDERS_MAX: u32 = 256;
-/// After each step the merger rests so many times as long as that took.
+/// After each step, the deduplication job pauses for this multiple of the step's duration.
 pub const MERGE_REST_FACTOR: u32 = 4;
 
-/// A needle that no record names is nobody's once it is older than this: no session lives so long that could bring a record of it, and no
-/// clock is so wrong.
+/// Age at which a needle that no metadata names counts as an orphan. It exceeds the lifetime of any session
+/// that could still commit the needle, plus any plausible clock error.
 pub const STRAY_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
-/// Copies that are read by one call to see whether they are there.
+/// Copies that one consistency check call reads to verify that they exist.
 pub const CHECK_COPIES_MAX: usize = 256;
-/// … so many at once.
+/// Concurrent reads during such a call.
 pub const CHECK_READS_MAX: usize = 8;
-/// After each page the reconciler rests as long as that took, but no longer than this: whoever has asked waits for it.
+/// Maximum pause after each page of a consistency check. The pause otherwise equals the page's duration, and
+/// is capped because a client is waiting.
 pub const CHECK_REST_MAX: Duration = Duration::from_secs(1);
 
-// ---- filer, its queries and background ----
+// ---- filer, queries and background jobs ----
 
-/// The background carries so many entries over in a command: everybody's wait for it.
+/// Entries of a pending rename that one background command moves. All other commands wait meanwhile.
 pub const CARRIED_AT_ONCE: u32 = 250;
-/// Renames of one tenant's directories that are done one after the other; further ones are refused.
+/// Directory renames of one tenant that may be queued. They run one at a time, and further ones are refused.
 pub const RENAMES_WAITING_MAX: usize = 16;
-/// Bytes of a sealed secret.
+/// Maximum size of a key's encrypted secret.
 pub const SEALED_SECRET_BYTES_MAX: usize = 1_024;
-/// How long it is kept what tenants used on each day, unless told otherwise.
+/// Default retention of daily usage records.
 pub const USAGE_KEPT: Duration = Duration::from_secs(400 * 24 * 3600);
-/// Days of tenants that are forgotten by one command.
+/// Daily usage records that one command expires.
 pub const USAGE_FORGOTTEN_MAX: u32 = 1_000;
-/// It is looked so often whether a day has ended, or tenants are charged otherwise: two rows are read.
+/// Interval for checking whether a day has ended or the charging mode has changed. Each check reads two rows.
 pub const USAGE_LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Tenants whose meters one command has run: everybody waits for it.
+/// Tenants whose meters one command updates. All other commands wait meanwhile.
 pub const METERS_AT_ONCE: usize = 256;
-/// So often it is reckoned who pays for contents that several tenants have, where they are charged so.
+/// Interval for recomputing charges for contents that several tenants share, if the charging mode requires
+/// it.
 pub const RECKON_EVERY: Duration = Duration::from_secs(3600);
-/// References of tenants to contents that are looked at in one snapshot for that.
+/// Content references that the charging job scans in one snapshot.
 pub const RECKON_LOOK_MAX: usize = 16 * 1_024;
-/// After such a look it rests so many times as long as that took.
+/// After each page, the charging job pauses for this multiple of the page's duration.
 pub const RECKON_REST_FACTOR: u32 = 4;
-/// What was found is noted so often: who leads next goes on from there.
+/// Interval at which the charging job saves its progress, so that a new leader can resume.
 pub const RECKON_NOTED_EVERY: Duration = Duration::from_secs(10);
-/// Threads that do blocking reads of the metadata.
+/// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
-/// Bytes of RocksDB's memtables: most of them may be small contents that wait for their volume …
+/// Size of one RocksDB memtable. Most of its data may be staged contents that are waiting to be packed.
 pub const MEMTABLE_PART_BYTES: usize = 4 * MIB;
-/// … and there are so many at most, the one that is being written apart.
+/// Maximum number of those memtables, not counting the active one.
 pub const MEMTABLE_PARTS_MAX: i32 = 12;
-/// Where tenants have files of their own, the bytes of memtables: so many of this size at most …
+/// Size of one RocksDB memtable in the per-tenant layout.
 pub const MEMTABLE_BYTES: usize = 10 * MIB;
-/// … the one that is being written included.
+/// Maximum number of memtables in the per-tenant layout, including the active one.
 pub const MEMTABLES_MAX: i32 = 3;
-/// Tenants that have files of their own in a filer's metadata, where tenants do; the rows of further ones stand together.
+/// Tenants that get their own column family in the per-tenant layout. Further tenants share the default one.
 pub const TENANT_FAMILIES_MAX: usize = 256;
-/// Rows that the metadata's writer keeps in its own memory.
+/// Rows in the metadata writer's private cache.
 pub const HOT_ROWS_MAX: usize = 16 * 1_024;
-/// Tuples of permissions that name one subject are kept together there up to so many.
+/// Maximum number of one subject's permission tuples that are cached together as a range.
 pub const TUPLES_TOGETHER_MAX: usize = 32;
 
 // ---- filer, shares between tenants ----
@@ -96,98 +98,102 @@ pub const IMPORTED_AT_ONCE: u32 = 250;
 
 // ---- filer, on PostgreSQL ----
 
-/// Connections of one filer to its database.
+/// Size of a filer's connection pool.
 pub const POSTGRES_CONNECTIONS_MAX: usize = POSTGRES_READS_MAX + POSTGRES_WRITES_MAX + 2;
-/// Queries that look into the database at once; further ones wait.
+/// Concurrent read queries per filer. Further ones wait.
 pub const POSTGRES_READS_MAX: usize = 10;
-/// Transactions that change something, of one filer at once; further ones wait.
+/// Concurrent write transactions per filer. Further ones wait.
 pub const POSTGRES_WRITES_MAX: usize = 8;
-/// Commands in one transaction. The more there are, the more likely is it that the database can't tell what they read from what others
-/// write, and undoes them.
+/// Commands per transaction. Larger transactions are more likely to be aborted by false serialization
+/// conflicts.
 pub const POSTGRES_COMMANDS_MAX: usize = 16;
-/// A transaction that lost against others so often is given up.
+/// Conflicts after which a transaction is no longer retried.
 pub const POSTGRES_CONFLICTS_MAX: u32 = 12;
-/// Rows that are read at once where many are wanted.
+/// Rows fetched per query during a large scan.
 pub const POSTGRES_PAGE_ROWS_MAX: usize = 1_024;
-/// A connection must be there after this long.
+/// Timeout for establishing a connection.
 pub const POSTGRES_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// No statement takes longer, the wait for locks included; and no transaction is left alone for longer.
+/// Timeout for a statement, including lock waits, and for an idle open transaction.
 pub const POSTGRES_STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// On a connection that is silent for so long either end asks whether the other is still there …
+/// Idle time after which both ends of a connection start sending TCP keepalives.
 pub const POSTGRES_KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
-/// … again after each of these …
+/// Interval between TCP keepalives.
 pub const POSTGRES_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// … and gives it up when so many questions had no answer.
+/// Unanswered TCP keepalives after which the connection is closed.
 pub const POSTGRES_KEEPALIVE_RETRIES: u32 = 3;
-/// A filer that falls silent loses the background's work to another after this long.
+/// Duration of the lease for background jobs. Another filer takes over if the holder is silent for this long.
 pub const POSTGRES_LEASE: Duration = Duration::from_secs(15);
-/// It is renewed this often.
+/// Interval at which the holder renews the lease.
 pub const POSTGRES_LEASE_RENEWED: Duration = Duration::from_secs(3);
 
 // ---- change feeds ----
 
-/// How long changes of a tenant's tree are kept, in log time, unless told otherwise.
+/// Default retention of change records, in log time.
 pub const CHANGES_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Where others write what a filer reads, it looks this often for what changed: once for all who wait there.
+/// Interval at which a filer polls a shared database for changes, once for all waiting clients.
 pub const CHANGES_LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Pages of changes that a filer reads at once; further ones wait, so that those who follow busy trees leave room to all others.
+/// Concurrent change-feed reads per filer. Further ones wait, so that busy feeds cannot starve other reads.
 pub const CHANGES_LOOKS_MAX: usize = 4;
 const _: () = assert!(CHANGES_LOOKS_MAX < POSTGRES_READS_MAX && CHANGES_LOOKS_MAX < METADATA_READS_MAX);
-/// Callers and places that a filer remembers because somebody waits there: some gateways full of them.
+/// Caught-up callers and cursors that a filer remembers. Enough for several gateways with the maximum number
+/// of waiters.
 pub const CHANGES_QUIET_MAX: usize = 8 * CHANGES_WAITING_MAX;
-/// Whoever waits asks again within this time.
+/// How long a caught-up cursor is remembered. A waiting gateway polls again within this time.
 pub const CHANGES_QUIET_KEPT: Duration = Duration::from_secs(10);
 const _: () = assert!(CHANGES_WAIT_STEP.as_millis() * 2 < CHANGES_QUIET_KEPT.as_millis());
-/// When a change comes, so long is waited for others, which then come in the same page.
+/// Delay after the first change, so that further changes can be returned in the same page.
 pub const CHANGES_GATHERED: Duration = Duration::from_millis(20);
-/// Commands that forget changes, one after the other: then the log time moves on, and others have their turn.
+/// Consecutive commands that expire change records, before log time advances and other jobs run.
 pub const CHANGES_FORGETS_MAX: usize = 64;
 
 // ---- audit log ----
 
-/// How long records of the audit log are kept, in log time, unless told otherwise.
+/// Default retention of audit records, in log time.
 pub const AUDIT_KEPT: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Records that one command forgets.
+/// Audit records that one command expires.
 pub const AUDIT_FORGOTTEN_MAX: usize = 1_024;
-/// Records of what was refused that a tenant's log has at once: beyond them the oldest go, so that a flood never fills a disk.
+/// Denial records retained per tenant. Beyond this the oldest are dropped, so that a flood cannot fill the
+/// disk.
 pub const AUDIT_DENIALS_KEPT_MAX: u32 = 100_000;
-/// Whoever reads a file of another tenant once more within this time is told of once.
+/// Repeated cross-tenant reads of a file by one caller within this time are recorded once.
 pub const AUDIT_READ_AGAIN: Duration = Duration::from_secs(3600);
-/// Such readings that one command tells of.
+/// Cross-tenant reads that one command records.
 pub const AUDIT_READS_TOGETHER_MAX: usize = 256;
-/// Those that may wait for it; further readers wait before they say what they read.
+/// Capacity of the queue of reads to be recorded. Further readers wait to enqueue.
 pub const AUDIT_READS_WAITING_MAX: usize = 4_096;
-/// Such readings that a filer remembers.
+/// Recently recorded cross-tenant reads that a filer remembers.
 pub const AUDIT_READS_KNOWN_MAX: usize = 16 * 1_024;
-/// What was refused is written down so long after the first …
+/// Delay between the first denial and writing the accumulated denials.
 pub const AUDIT_DENIALS_GATHERED: Duration = Duration::from_secs(1);
-/// … and no sooner than this after the last time.
+/// Minimum interval between writes of denials.
 pub const AUDIT_DENIALS_EVERY: Duration = Duration::from_secs(60);
-/// A filer that is being stopped tries so long to write down what it has refused.
+/// How long a stopping filer tries to write its pending denials.
 pub const AUDIT_DENIALS_LAST_WAIT: Duration = Duration::from_secs(1);
-/// Where chains end is told this often.
+/// Interval for logging the heads of the audit chains.
 pub const AUDIT_HEADS_EVERY: Duration = Duration::from_secs(10 * 60);
-/// Chains that are looked at by one query.
+/// Audit chains examined by one query.
 pub const AUDIT_CHAINS_AT_ONCE: usize = 1_000;
 
-// ---- backups of the metadata ----
+// ---- metadata backups ----
 
-/// Rows of a backup that nobody has read for so long, twice at most, are removed: they may be as large as the metadata.
+/// A backup's export file is deleted after going unread for one to two times this duration. It can be as
+/// large as the metadata.
 pub const BACKUP_UNREAD: Duration = Duration::from_secs(3 * 3600);
-/// A backup is given up whose snapshot is not there after this long: the disk may be full.
+/// Timeout for a backup's snapshot, which may never appear if the disk is full.
 pub const BACKUP_SNAPSHOT_WAIT: Duration = Duration::from_secs(3600);
 
-// ---- small contents in the metadata ----
+// ---- staged contents ----
 
 /// By default, contents up to this size are sent with the command that stores them.
 pub const STAGE_BYTES_DEFAULT: u32 = 8 * KIB as u32;
-/// Bytes that are staged at once. What comes beyond them goes to volumes by itself, until half of them are packed.
+/// Maximum total of staged bytes. Once it is reached, contents go directly to volumes until half has been
+/// packed.
 pub const STAGED_BYTES_MAX: u64 = 64 * MIB as u64;
-/// Staged contents are looked for this often, and more often where more come than one call stores …
+/// Poll interval of the packer. It runs more often when more is staged than one call stores.
 pub const PACK_EVERY: Duration = Duration::from_millis(500);
-/// … and this often while they can't be stored.
+/// Retry interval of the packer after a failure.
 pub const PACK_AGAIN: Duration = Duration::from_secs(1);
-/// Bytes of contents that are stored by one call …
+/// Bytes of staged contents that the packer stores in one call.
 pub const PACK_BYTES: usize = MIB;
-/// … and how many contents that may be. At most `RPC_BATCH_ITEMS_MAX`.
+/// Staged contents that the packer stores in one call. At most `RPC_BATCH_ITEMS_MAX`.
 pub const PACK_CONTENTS_MAX: usize = 512;

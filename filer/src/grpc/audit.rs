@@ -1,4 +1,4 @@
-//! The audit log, from the wire and to it.
+//! Wire conversions for the audit log.
 
 use bytes::Bytes;
 use hay_common::audit::{Chain, Head, Part, Sealed, Stream};
@@ -11,10 +11,10 @@ use hay_proto::v1;
 use super::inbound;
 use crate::TokenHash;
 
-/// Bytes of a place in the log: a tenant, a stream, a number.
+/// Length of an audit log cursor: tenant, stream and record number.
 const PLACE_BYTES: usize = 16 + 1 + 8;
 
-/// Who asks for which records.
+/// Decodes the caller's token and the query.
 pub(super) fn query(request: v1::AuditRequest) -> Result<(TokenHash, AuditQuery), Failure> {
     let tenant = (!request.tenant.is_empty()).then(|| TenantId::from_wire("audit.tenant", &request.tenant));
     let principal = (!request.principal.is_empty())
@@ -62,7 +62,7 @@ fn part(part: Part) -> v1::AuditPart {
     }
 }
 
-/// A page of records.
+/// Encodes a page of records.
 pub(super) fn page(page: AuditPage) -> v1::AuditReply {
     let next = page.next.map(|(chain, number)| {
         let stream = [chain.stream as u8];

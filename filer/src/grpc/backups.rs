@@ -1,4 +1,4 @@
-//! Backups, from the wire and to it.
+//! Request handling and wire conversions for backups.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::server::Filer;
 use crate::server::backup::{Rows, Source};
 use crate::store::Exported;
 
-/// Does what is asked for, and says which backups are kept then.
+/// Applies the requested change, if any, and returns the backups that are retained afterwards.
 pub(super) async fn change(filer: &Filer, request: v1::BackupsRequest) -> Result<v1::BackupsReply, Failure> {
     let by = request.caller.map(|by| inbound::token(Some(by))).transpose()?;
     match request.change {

@@ -1,4 +1,4 @@
-//! How files are cut into chunks, from the wire and to it.
+//! Wire conversions for chunking policies.
 
 use hay_common::chunking::Chunking;
 use hay_common::error::Failure;
@@ -8,7 +8,7 @@ use hay_namespace::schema::said::Said;
 use hay_proto::convert::{WireId, chunking, text};
 use hay_proto::v1;
 
-/// What is said of a directory.
+/// Decodes a request to set a directory's chunking policy.
 pub(super) fn set(wanted: v1::SetChunking) -> Result<SetChunking, Failure> {
     let named = Some(wanted.chunking).filter(|name| !name.is_empty());
     Ok(SetChunking {
@@ -18,7 +18,7 @@ pub(super) fn set(wanted: v1::SetChunking) -> Result<SetChunking, Failure> {
     })
 }
 
-/// How files are cut at a path.
+/// Encodes the policy in effect at a path, and all chunking policies of the tree.
 pub(super) fn at_path((said, all): ChunkingAtPath) -> v1::EncryptionReply {
     let directory = |said: Said<Chunking>| v1::ChunkedDirectory {
         path: said.path.into(),

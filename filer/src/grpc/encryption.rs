@@ -1,4 +1,4 @@
-//! How contents are kept at rest, from the wire and to it.
+//! Wire conversions for encryption at rest.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use hay_proto::v1::{self, keep_keys_request::Ask};
 
 use crate::server::encryption::{KeysFound, KeysWanted};
 
-/// What is said of a directory.
+/// Decodes a request to set a directory's encryption policy.
 pub(super) fn set(wanted: v1::SetEncryption) -> Result<SetEncryption, Failure> {
     let named = Some(wanted.encryption).filter(|name| !name.is_empty());
     Ok(SetEncryption {
@@ -39,7 +39,7 @@ fn reopened(one: v1::Reopened) -> Result<Reopened, ConvertError> {
     })
 }
 
-/// What a gateway has done about keys, and what it wants.
+/// Decodes the key changes that a gateway has prepared, and which keys it wants listed.
 pub(super) fn kept(request: v1::KeepKeysRequest) -> Result<(KeepKeys, KeysWanted), Failure> {
     let made = |one: v1::TenantKey| -> Result<_, ConvertError> {
         Ok((TenantId::from_wire("tenant_key.tenant", &one.tenant)?, key("tenant_key.key", one.key)?))
@@ -60,7 +60,7 @@ pub(super) fn kept(request: v1::KeepKeysRequest) -> Result<(KeepKeys, KeysWanted
     Ok((done, wanted))
 }
 
-/// A page of keys.
+/// Encodes a page of keys.
 pub(super) fn keys(found: KeysFound) -> v1::KeepKeysReply {
     let borrowed = |one: Borrowed| v1::Borrowed {
         tenant: one.tenant.to_wire(),
@@ -90,7 +90,7 @@ fn tree(tree: TreeEncryption) -> v1::EncryptedTree {
     }
 }
 
-/// How contents are kept at a path.
+/// Encodes the policy in effect at a path, and all encryption policies of the tree.
 pub(super) fn at_path((said, whole): (Option<Said>, TreeEncryption)) -> v1::EncryptionReply {
     v1::EncryptionReply {
         encryption: said.as_ref().map(|said| said.how).unwrap_or_default().to_string(),
@@ -100,7 +100,7 @@ pub(super) fn at_path((said, whole): (Option<Said>, TreeEncryption)) -> v1::Encr
     }
 }
 
-/// How they are kept in the cluster.
+/// Encodes the encryption status of the cluster.
 pub(super) fn of_cluster(found: ClusterEncryption) -> v1::EncryptionReply {
     let masters = |masters: BTreeMap<String, u64>| {
         masters.into_iter().map(|(master, secrets)| v1::MasterKeyUse { master, secrets }).collect()

@@ -1,4 +1,4 @@
-//! Changes of a tree, from the wire and to it.
+//! Wire conversions for the change feed.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use hay_proto::v1::{self, changes_request};
 
 use super::inbound;
 
-/// Who asks for which changes, and how long he waits for one.
+/// Decodes the caller, the query, and how long to wait for a change.
 pub(super) fn query(request: v1::ChangesRequest) -> Result<(Caller, ChangesQuery, Duration), Failure> {
     let since = match request.since {
         None => Since::Now,
@@ -30,7 +30,7 @@ fn cursor(cursor: ChangeCursor) -> Bytes {
     Bytes::copy_from_slice(&cursor.0)
 }
 
-/// A page of changes.
+/// Encodes a page of changes.
 pub(super) fn page(page: ChangesPage) -> v1::ChangesReply {
     v1::ChangesReply {
         changes: page.changes.into_iter().map(told).collect(),

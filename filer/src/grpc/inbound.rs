@@ -1,4 +1,4 @@
-//! From the wire's messages to the filer's own types. Whatever is missing or malformed is `invalid_argument`.
+//! Converts wire messages to the filer's own types. A missing or malformed field is `invalid_argument`.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -21,12 +21,12 @@ use super::{permissions, shares, tenants, uploads};
 use crate::limits::STAGED_BYTES_MAX;
 use crate::server::core::{ResolveItem, Sent};
 
-/// Who calls, where no tree matters.
+/// Decodes only the caller's token, for calls that do not address a tree.
 pub(super) fn token(given: Option<v1::Caller>) -> Result<TokenHash, Failure> {
     caller(given).map(|caller| caller.token)
 }
 
-/// Who calls. There is one group, 0.
+/// Decodes the caller. The only valid filer group is 0.
 pub(super) fn caller(caller: Option<v1::Caller>) -> Result<Caller, Failure> {
     let caller = required("caller", caller)?;
     if caller.group != 0 {
@@ -75,7 +75,7 @@ pub(super) fn chunk_ref(wanted: v1::ChunkRef) -> Result<ChunkRef, ConvertError> 
     let new_copy: Option<Copy> = wanted.new_copy.map(TryInto::try_into).transpose()?;
     Ok(ChunkRef {
         chunk: required("chunk_ref.chunk", wanted.chunk)?.try_into()?,
-        // What is staged comes with its bytes, and not by being named.
+        // A staged copy must arrive with its bytes, so a bare reference to one is ignored.
         new_copy: new_copy.filter(|copy| matches!(copy.location, Location::Volume { .. })),
     })
 }
@@ -103,7 +103,7 @@ pub(super) fn content(content: v1::put_file::Content) -> Result<NewContent, Conv
     })
 }
 
-/// A put, and its content where that is known.
+/// Decodes a put. Also returns its content, if the request has one.
 pub(super) fn put_file(put: v1::PutFile) -> Result<(PutFile, Option<NewContent>), Failure> {
     let known = put.content.map(content).transpose()?;
     let attributes = put.attributes.unwrap_or_default();
@@ -203,7 +203,7 @@ fn action(op: v1::command::Op) -> Result<Action, Failure> {
     })
 }
 
-/// A command of a principal.
+/// Decodes a client command.
 pub(super) fn command(command: v1::Command) -> Result<Sent, Failure> {
     let Caller { token, tree } = caller(command.caller)?;
     let command = ClientCommand {
@@ -215,7 +215,7 @@ pub(super) fn command(command: v1::Command) -> Result<Sent, Failure> {
     Ok(Sent { command, tree })
 }
 
-/// One question of a batch.
+/// Decodes one lookup of a batch.
 pub(super) fn resolve_item(item: v1::ResolveItem) -> Result<ResolveItem, Failure> {
     Ok(ResolveItem {
         caller: caller(item.caller)?,
@@ -225,7 +225,7 @@ pub(super) fn resolve_item(item: v1::ResolveItem) -> Result<ResolveItem, Failure
     })
 }
 
-/// Which entries are listed.
+/// Decodes a listing request.
 pub(super) fn list(request: v1::ListRequest) -> Result<(Caller, ListQuery), Failure> {
     let query = ListQuery {
         directory: path(request.directory)?,
@@ -237,17 +237,17 @@ pub(super) fn list(request: v1::ListRequest) -> Result<(Caller, ListQuery), Fail
     Ok((caller(request.caller)?, query))
 }
 
-/// Where contents are to stand, if that is known, and what is about to be stored of them.
+/// The target path of an upload, if known, and the amount of data about to be stored.
 type Wanted = (Option<String>, Option<Coming>);
 
-/// Contents that are asked about.
+/// Decodes a query for which of some contents the tenant already has.
 pub(super) fn find_own(request: v1::FindOwnRequest) -> Result<(Caller, Vec<ContentHash>, Wanted), Failure> {
     let path = Some(path(request.path)?).filter(|path| !path.is_empty());
     let coming = request.coming.map(|v1::Coming { bytes, replaces }| Coming { bytes, replaces });
     Ok((caller(request.caller)?, hashes("find_own.hashes", &request.hashes)?, (path, coming)))
 }
 
-/// Sessions that are to be opened.
+/// Decodes the ids of the sessions to open.
 pub(super) fn sessions(request: v1::OpenSessionsRequest) -> Result<Vec<SessionId>, Failure> {
     let one = |id: &Bytes| SessionId::from_wire("open_sessions.sessions", id);
     Ok(request.sessions.iter().map(one).collect::<Result<_, _>>()?)

@@ -1,4 +1,5 @@
-//! The wire's `Filer` service over [`Filer`](crate::server::Filer). Generated types stop here.
+//! The gRPC `Filer` service, implemented on [`Filer`](crate::server::Filer). Generated types do not leave
+//! this module.
 
 mod audit;
 mod backups;

@@ -1,4 +1,4 @@
-//! From the filer's own types to the wire's messages.
+//! Converts the filer's own types to wire messages.
 
 use hay_client::filer::{ContentsChecked, Merging, Reconciling, Unread, VolumeChecked};
 use hay_common::audit::Action as Deed;
@@ -19,17 +19,18 @@ use super::shares;
 use crate::server::core::{Resolved, Sent};
 use crate::server::{Collecting, Stage};
 
-/// What of a command makes the rest of its answer: the answer that is kept leaves out what the command says itself.
+/// The request fields needed to build a command's reply. The stored reply omits what the command itself
+/// contains.
 pub(super) enum Asked {
-    /// A put: path and attributes.
+    /// A put, with its path and attributes.
     Put { path: String, content_type: Option<String>, user_metadata: Vec<(String, String)> },
-    /// A directory.
+    /// The creation of a directory.
     Directory { path: String },
-    /// An import: where to.
+    /// An import, with its target path.
     Import { path: String },
-    /// A link: where it was to stand.
+    /// The creation of a link, with the link's own path.
     Link { path: String },
-    /// Anything else.
+    /// Any other command.
     Nothing,
 }
 
@@ -42,7 +43,7 @@ impl Asked {
             Action::Upload(
                 Uploading::Begin(BeginUpload { file, .. }) | Uploading::Join(JoinUploads { file, .. }),
             ) => Self::put(file),
-            // What else is known of the file was said when the upload began.
+            // The file's other attributes were given when the upload began.
             Action::Upload(Uploading::Complete(complete)) => {
                 Self::Put { path: complete.path.clone(), content_type: None, user_metadata: Vec::new() }
             }
@@ -70,12 +71,12 @@ impl Asked {
         }
     }
 
-    /// The same, and of whom it was asked.
+    /// Like `of`, but also returns the caller's token.
     pub fn of_whom(sent: &Sent) -> (Option<TokenHash>, Self) {
         (Some(sent.command.token), Self::of(&sent.command.action))
     }
 
-    /// Where, if that is kept.
+    /// Returns the path, or an empty string for `Nothing`.
     pub fn path(&self) -> &str {
         match self {
             Self::Put { path, .. }
@@ -86,7 +87,7 @@ impl Asked {
         }
     }
 
-    /// What the audit log calls it where it is refused.
+    /// Returns the action to record in the audit log if the command is denied.
     pub fn deed(&self) -> Deed {
         match self {
             Self::Import { .. } => Deed::ImportShare,
@@ -104,7 +105,7 @@ impl Asked {
     }
 }
 
-/// What a command gave.
+/// Encodes a command's result.
 pub(super) fn outcome(asked: Asked, result: Result<Answer, Failure>) -> v1::Outcome {
     let answer = match result {
         Ok(answer) => answer,
@@ -146,7 +147,7 @@ pub(super) fn outcome(asked: Asked, result: Result<Answer, Failure>) -> v1::Outc
     }
 }
 
-/// An entry with chunks.
+/// Encodes a resolved entry and its chunks.
 pub(super) fn resolved(resolved: Resolved) -> v1::Resolved {
     match resolved {
         Ok((entry, chunks, tree)) => v1::Resolved {
@@ -159,7 +160,7 @@ pub(super) fn resolved(resolved: Resolved) -> v1::Resolved {
     }
 }
 
-/// Who is behind a token.
+/// Encodes the identity of a token's holder.
 pub(super) fn whoami(who: WhoIs) -> v1::WhoamiReply {
     v1::WhoamiReply {
         principal: who.principal.principal.to_wire(),
@@ -171,7 +172,7 @@ pub(super) fn whoami(who: WhoIs) -> v1::WhoamiReply {
     }
 }
 
-/// What waits to be collected, and how that goes.
+/// Encodes the garbage collector's backlog and status.
 pub(super) fn garbage(garbage: Garbage, collecting: &Collecting) -> v1::GarbageReport {
     let CollectedRow { condemned, condemned_bytes, gone, gone_bytes } = garbage.collected;
     v1::GarbageReport {
@@ -186,19 +187,19 @@ pub(super) fn garbage(garbage: Garbage, collecting: &Collecting) -> v1::GarbageR
     }
 }
 
-/// How copies of one content are joined.
+/// Encodes the status of the deduplication job.
 pub(super) fn merger(merging: Merging) -> v1::MergerReport {
     let Merging { running, looked, joined, joined_bytes, ended_ms, problem } = merging;
     v1::MergerReport { running, looked, joined, joined_bytes, ended_ms, problem }
 }
 
-/// What was compared of volumes and records.
+/// Encodes the totals of consistency checks between volumes and metadata.
 pub(super) fn reconciler(reconciling: Reconciling) -> v1::ReconcilerReport {
     let Reconciling { needles, strays, removed, copies, lost, last_ms } = reconciling;
     v1::ReconcilerReport { needles, strays, removed, copies, lost, last_ms }
 }
 
-/// What is in no volume yet, and how that goes.
+/// Encodes the amount of staged content and the packer's status.
 pub(super) fn staging(staging: StagingRow, stage: &Stage) -> v1::StagingReport {
     v1::StagingReport {
         bytes_max: stage.bytes_max(),
@@ -208,7 +209,7 @@ pub(super) fn staging(staging: StagingRow, stage: &Stage) -> v1::StagingReport {
     }
 }
 
-/// A page of a volume that was compared with the records.
+/// Encodes the result of checking one page of a volume against the metadata.
 pub(super) fn volume_checked(checked: VolumeChecked) -> v1::CheckVolumeReply {
     v1::CheckVolumeReply {
         needles: checked.needles,
@@ -221,7 +222,7 @@ pub(super) fn volume_checked(checked: VolumeChecked) -> v1::CheckVolumeReply {
     }
 }
 
-/// Contents that were tried.
+/// Encodes the result of checking that contents are readable.
 pub(super) fn contents_checked(checked: ContentsChecked) -> v1::CheckContentsReply {
     let unread = |copy: Unread| v1::LostCopy {
         hash: copy.hash.to_wire(),

@@ -1,4 +1,4 @@
-//! Users and groups, from the wire and to it.
+//! Wire conversions for users and groups.
 
 use hay_common::error::Failure;
 use hay_common::identity::Identity;
@@ -14,12 +14,12 @@ use hay_proto::v1::{self, list_people_request::Which, people::Change};
 use super::inbound;
 use crate::server::people::WantedPeople;
 
-/// A user or a group by its name.
+/// Decodes the name of a user or group.
 pub(super) fn named(given: v1::NamedPrincipal) -> Named {
     if given.is_group { Named::Group(given.name) } else { Named::User(given.name) }
 }
 
-/// The same, to the wire.
+/// Encodes the name of a user or group.
 pub(super) fn named_out(named: Named) -> v1::NamedPrincipal {
     match named {
         Named::User(name) => v1::NamedPrincipal { name, is_group: false },
@@ -39,7 +39,7 @@ fn identity(of: v1::UserIdentity) -> (String, Identity) {
     (of.user, Identity { issuer: of.issuer, subject: of.subject })
 }
 
-/// A change of the users and groups of a tenant.
+/// Decodes a change to a tenant's users and groups.
 pub(super) fn people(wanted: v1::People) -> Result<(TenantId, PeopleChange), Failure> {
     let change = match required("people.change", wanted.change)? {
         Change::Create(create) => {
@@ -75,7 +75,7 @@ pub(super) fn people(wanted: v1::People) -> Result<(TenantId, PeopleChange), Fai
     Ok((TenantId::from_wire("people.tenant", &wanted.tenant)?, change))
 }
 
-/// Who asks for whom.
+/// Decodes a request to list users or groups.
 pub(super) fn wanted(request: v1::ListPeopleRequest) -> Result<(TokenHash, WantedPeople), Failure> {
     let which = match required("list_people.which", request.which)? {
         Which::Users(_) => WhichPeople::Users,
@@ -92,7 +92,7 @@ pub(super) fn wanted(request: v1::ListPeopleRequest) -> Result<(TokenHash, Wante
     Ok((inbound::token(request.caller)?, wanted))
 }
 
-/// The answer.
+/// Encodes a page of users or groups.
 pub(super) fn page((people, next): PeoplePage) -> v1::ListPeopleReply {
     let known = |IdentityRow { identity, created_ms, .. }| v1::IdentityReport {
         issuer: identity.issuer,

@@ -1,4 +1,4 @@
-//! Permissions, from the wire and to it.
+//! Wire conversions for permissions.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::PrincipalId;
@@ -41,7 +41,7 @@ fn grantee_out(to: Grantee) -> v1::Grantee {
     }
 }
 
-/// A grant, or the end of one.
+/// Decodes a grant or a revocation.
 pub(super) fn permit(wanted: v1::Permit) -> Result<Permit, Failure> {
     let change = match required("permit.change", wanted.change)? {
         permit::Change::Grant(grant) => {
@@ -60,7 +60,7 @@ pub(super) fn permit(wanted: v1::Permit) -> Result<Permit, Failure> {
     })
 }
 
-/// Who asks what.
+/// Decodes the caller and the permission query.
 pub(super) fn asked(request: v1::PermissionsRequest) -> Result<(Caller, Asked), Failure> {
     let asked = match required("permissions.ask", request.ask)? {
         Ask::Open(open) => Asked::Open { tenant: open.tenant, path: text("open_tree.path", open.path)? },
@@ -78,7 +78,7 @@ pub(super) fn asked(request: v1::PermissionsRequest) -> Result<(Caller, Asked), 
     Ok((inbound::caller(request.caller)?, asked))
 }
 
-/// The answer.
+/// Encodes the reply to a permission query.
 pub(super) fn told(told: Told) -> v1::PermissionsReply {
     match told {
         Told::Open(tree) => v1::PermissionsReply { tree: tree.to_wire(), ..Default::default() },

@@ -1,4 +1,4 @@
-//! The handlers.
+//! The gRPC request handlers.
 
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
@@ -43,7 +43,8 @@ impl v1::filer_server::Filer for Filer {
             .map(|c| c.as_ref().map_or((None, outbound::Asked::Nothing), outbound::Asked::of_whom))
             .collect();
         let answers = self.core.commit_all(commands).await;
-        // Where none could be done here, that says something of this filer, and not of the commands: another is asked.
+        // If every command failed as `not_leader` or `unavailable`, the problem is this filer. Fail the whole
+        // call, so that the gateway tries another.
         if let Some(failure) = elsewhere(&answers) {
             return Err(self.refuse(failure));
         }
@@ -282,7 +283,7 @@ impl v1::filer_server::Filer for Filer {
     }
 }
 
-/// Why none of the commands could be done here, where that is so.
+/// Returns the first failure if every command failed because this filer is unavailable or not the leader.
 fn elsewhere<T>(answers: &[Result<T, Failure>]) -> Option<Failure> {
     let is_elsewhere = |answer: &Result<T, Failure>| matches!(answer, Err(failure) if matches!(failure.code, ErrorCode::NotLeader | ErrorCode::Unavailable));
     let all = answers.iter().all(is_elsewhere);
@@ -294,7 +295,7 @@ impl Filer {
         result.map(Response::new).map_err(|failure| self.refuse(failure))
     }
 
-    /// The status of a failure. One that says that this filer does not lead names who does, where that is known.
+    /// Converts a failure to a gRPC status. A `not_leader` status includes the leader's address, if known.
     fn refuse(&self, failure: Failure) -> Status {
         let leader =
             (failure.code == ErrorCode::NotLeader).then(|| self.core.group.leader_address()).flatten();

@@ -1,4 +1,4 @@
-//! What tenants share, from the wire and to it.
+//! Wire conversions for shares, imports and links between tenants.
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, ImportId, ShareId, TenantId};
@@ -13,7 +13,7 @@ use hay_proto::v1::{self, sharing::Change};
 use super::{inbound, permissions};
 use crate::limits::IMPORTED_AT_ONCE;
 
-/// A change of what is shared, or an import.
+/// Decodes a command that creates or revokes a share, imports one, or creates a link.
 pub(super) fn sharing(wanted: v1::Sharing) -> Result<Sharing, Failure> {
     let change = match required("sharing.change", wanted.change)? {
         Change::Create(create) => SharingChange::Create(CreateShare {
@@ -55,7 +55,7 @@ fn password(field: &'static str, hash: &[u8]) -> Result<Option<Hidden>, ConvertE
     if hash.is_empty() { Ok(None) } else { array(field, hash).map(|hash| Some(Hidden(hash))) }
 }
 
-/// What a command about shares gave.
+/// Encodes the result of a sharing command.
 pub(super) fn outcome(answer: SharingAnswer) -> v1::Outcome {
     match answer {
         SharingAnswer::Made(id) => v1::Outcome { made: id.to_wire(), ..Default::default() },
@@ -76,13 +76,13 @@ pub(super) fn outcome(answer: SharingAnswer) -> v1::Outcome {
     }
 }
 
-/// Who asks for which shares.
+/// Decodes the caller, cursor and limit of a share listing.
 pub(super) fn page(request: v1::ListSharesRequest) -> Result<(Caller, Option<ShareId>, usize), Failure> {
     let after = optional("list_shares.after", &request.after)?;
     Ok((inbound::caller(request.caller)?, after, request.limit as usize))
 }
 
-/// Shares, and whether there are more.
+/// Encodes a page of shares.
 pub(super) fn shares((shares, more): (Vec<(ShareId, ShareRow)>, bool)) -> v1::ListSharesReply {
     let share = |(id, row): (ShareId, ShareRow)| v1::Share {
         id: id.to_wire(),

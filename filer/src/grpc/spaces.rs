@@ -1,4 +1,4 @@
-//! Shared namespaces, from the wire and to it.
+//! Wire conversions for shared namespaces.
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
@@ -16,7 +16,7 @@ fn seed(field: &'static str, given: Option<v1::IdSeed>) -> Result<u128, Failure>
     Ok(inbound::seed(high, low))
 }
 
-/// `None` for an empty name.
+/// Returns `None` for an empty name.
 fn relation(name: &str) -> Result<Option<Relation>, Failure> {
     Some(name).filter(|name| !name.is_empty()).map(permissions::relation).transpose()
 }
@@ -25,7 +25,7 @@ fn member(given: v1::NewNamespaceMember) -> Result<NewMember, Failure> {
     Ok(NewMember { relation: relation(&given.relation)?, tenant: given.tenant })
 }
 
-/// A change of a shared namespace.
+/// Decodes a change to a shared namespace.
 pub(super) fn change(wanted: v1::ChangeNamespace) -> Result<ChangeSpace, Failure> {
     let deed = match required("change_namespace.deed", wanted.deed)? {
         Deed::Create(create) => SpaceDeed::Create(NewSpace {
@@ -49,7 +49,7 @@ pub(super) fn change(wanted: v1::ChangeNamespace) -> Result<ChangeSpace, Failure
     Ok(ChangeSpace { name: wanted.name, deed })
 }
 
-/// Which shared namespaces are asked for.
+/// Decodes which shared namespaces to list.
 pub(super) fn which(which: v1::WhichNamespaces) -> Result<WhichSpaces, Failure> {
     if !which.name.is_empty() {
         return Ok(WhichSpaces::Named(which.name));
@@ -63,7 +63,7 @@ fn member_out(tenant: String, row: MemberRow) -> v1::NamespaceMember {
     v1::NamespaceMember { tenant, relation: relation.to_string(), has_joined, since_ms }
 }
 
-/// The answer.
+/// Encodes a page of shared namespaces.
 pub(super) fn told((spaces, more): (Vec<SpaceInfo>, bool)) -> v1::PermissionsReply {
     let report = |space: SpaceInfo| v1::NamespaceReport {
         usage: Some(tenants::usage(space.row.id, space.name, &space.usage)),

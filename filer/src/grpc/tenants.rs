@@ -1,4 +1,4 @@
-//! Tenants and their keys, from the wire and to it.
+//! Wire conversions for tenants and their keys.
 
 use hay_common::charging::UnknownCharging;
 use hay_common::error::{ErrorCode, Failure};
@@ -30,7 +30,7 @@ fn create_key(create: v1::CreateKey) -> Result<Change, Failure> {
     let access = if create.read_only { Access::Read } else { Access::Write };
     let user = Some(create.user).filter(|name| !name.is_empty());
     let Some(given) = create.secret else {
-        // An older gateway knows no users, so the key is the tenant's own.
+        // Older gateways do not support users, so the key belongs to the tenant itself.
         let token = TokenHash(array("create_key.token_hash", &create.token_hash)?);
         return Ok(Change::CreateKey { tenant, name: create.name, principal, token, access });
     };
@@ -45,7 +45,7 @@ fn create_key(create: v1::CreateKey) -> Result<Change, Failure> {
     }))
 }
 
-/// A change of who there is.
+/// Decodes an administrative command.
 pub(super) fn administer(wanted: v1::Administer) -> Result<Administer, Failure> {
     let change = match required("administer.change", wanted.change)? {
         administer::Change::CreateTenant(create) => Change::CreateTenant {
@@ -105,7 +105,7 @@ pub(super) fn administer(wanted: v1::Administer) -> Result<Administer, Failure> 
     Ok(Administer { change, idempotency })
 }
 
-/// Who asks for which tenants.
+/// Decodes a request to list tenants.
 pub(super) fn which(request: v1::ListTenantsRequest) -> Result<(TokenHash, WhichTenants), Failure> {
     let which = match required("list_tenants.which", request.which)? {
         Which::Own(_) => WhichTenants::Own,
@@ -119,7 +119,7 @@ pub(super) fn which(request: v1::ListTenantsRequest) -> Result<(TokenHash, Which
     Ok((inbound::token(request.caller)?, which))
 }
 
-/// Who asks for which keys: the tenant, the name that they come after, and how many.
+/// Decodes a request to list keys: the caller's token, the tenant, the name to start after, and the limit.
 pub(super) fn keys_page(
     request: v1::ListKeysRequest,
 ) -> Result<(TokenHash, (TenantId, String, usize)), Failure> {
@@ -135,7 +135,7 @@ pub(super) fn name_page(page: v1::NamePage) -> Result<(String, usize), Failure> 
     Ok((page.after, page.limit as usize))
 }
 
-/// What a tenant uses.
+/// Encodes a tenant's usage and quota.
 pub(super) fn usage(id: TenantId, name: String, usage: &UsageRow) -> v1::UsageReport {
     v1::UsageReport {
         tenant: id.to_wire(),
@@ -153,7 +153,7 @@ pub(super) fn usage(id: TenantId, name: String, usage: &UsageRow) -> v1::UsageRe
     }
 }
 
-/// Tenants, and whether there are more.
+/// Encodes a page of tenants.
 pub(super) fn tenants((tenants, more): (Vec<TenantInfo>, bool)) -> v1::ListTenantsReply {
     let report = |tenant: TenantInfo| v1::TenantReport {
         usage: Some(usage(tenant.id, tenant.name, &tenant.usage)),
@@ -168,7 +168,7 @@ fn replaced((id, expires_ms): (Option<KeyId>, u64)) -> v1::ReplacedSecret {
     v1::ReplacedSecret { access_key_id: id.map(|id| id.to_wire()).unwrap_or_default(), expires_ms }
 }
 
-/// Keys, and whether there are more.
+/// Encodes a page of keys.
 pub(super) fn keys((keys, more): (Vec<KeyInfo>, bool)) -> v1::ListKeysReply {
     let report = |key: KeyInfo| v1::KeyReport {
         name: key.name,

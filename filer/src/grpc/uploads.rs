@@ -1,4 +1,4 @@
-//! Uploads that take several requests, from the wire and to it.
+//! Wire conversions for resumable uploads.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, ManifestId, PrincipalId, UploadId};
@@ -15,7 +15,7 @@ use hay_proto::v1::{self, complete_cut, put_file, upload_done, uploading::Change
 use super::{inbound, outbound};
 use crate::server::uploads::{Asked, Told};
 
-/// What is done with an upload.
+/// Decodes an upload command.
 pub(super) fn uploading(wanted: v1::Uploading) -> Result<Uploading, Failure> {
     Ok(match required("uploading.change", wanted.change)? {
         Change::Begin(begin) => Uploading::Begin(BeginUpload {
@@ -89,7 +89,7 @@ fn seen(seen: Option<v1::UploadSeen>) -> Result<Seen, ConvertError> {
     Ok(Seen { chunks, bytes, replaced })
 }
 
-/// What is asked, and by whom.
+/// Decodes the caller and the upload query.
 pub(super) fn asked(request: v1::UploadsRequest) -> Result<(Caller, Asked), Failure> {
     let asked = match required("uploads.ask", request.ask)? {
         Ask::One(id) => Asked::One(UploadId::from_wire("uploads.one", &id)?),
@@ -110,7 +110,7 @@ pub(super) fn asked(request: v1::UploadsRequest) -> Result<(Caller, Asked), Fail
     Ok((inbound::caller(request.caller)?, asked))
 }
 
-/// What is answered.
+/// Encodes the reply to an upload query.
 pub(super) fn told(told: Told) -> v1::UploadsReply {
     match told {
         Told::One(Found::Open(found)) => {

@@ -1,4 +1,4 @@
-//! What tenants have used, how they are charged and who has which content, from the wire and to it.
+//! Request handling and wire conversions for usage reports, charging and content ownership.
 
 use bytes::Bytes;
 use hay_common::error::Failure;
@@ -13,7 +13,7 @@ use hay_proto::v1::{self, usage_request::Ask};
 use super::inbound;
 use crate::server::core::Core;
 
-/// Answers what is asked.
+/// Handles a usage query.
 pub(super) async fn answer(core: &Core, request: v1::UsageRequest) -> Result<v1::UsageReply, Failure> {
     let caller = inbound::caller(request.caller)?;
     Ok(match required("usage.ask", request.ask)? {

@@ -1,4 +1,4 @@
-//! What a transaction will want to read: see [`hay_namespace::ahead`].
+//! Predicts the rows that a transaction will read, for prefetching. See [`hay_namespace::ahead`].
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use hay_namespace::ahead::of_action;
 use hay_namespace::command::{ChunkRef, ClientCommand, Proposal};
 use hay_namespace::schema::keys::{self, Key};
 
-/// Keys that commands in the trees of these tenants will look for.
+/// Returns the keys that the commands are expected to read. Each command comes with its tenant, if known.
 pub(super) fn wanted<'p>(commands: impl Iterator<Item = (&'p Proposal, Option<TenantId>)>) -> BTreeSet<Key> {
     let mut wanted = vec![keys::log_time()];
     for (proposal, tenant) in commands {
@@ -23,7 +23,8 @@ pub(super) fn wanted<'p>(commands: impl Iterator<Item = (&'p Proposal, Option<Te
     wanted.into_iter().collect()
 }
 
-/// The copies that a command brings, each with the key of what its tenant has of the content.
+/// Returns the key of each new copy in a command, paired with the key of the tenant's ownership row for that
+/// content.
 pub(super) fn new_copies(command: &ClientCommand, tenant: TenantId) -> Vec<(Key, Key)> {
     let keys = |chunk: &ChunkRef| {
         let hash = &chunk.chunk.hash;

@@ -1,5 +1,5 @@
-//! All rows at once: into a database that nobody uses, or out of one whose filers have stopped. Either is one transaction, so that it is
-//! done or was never begun.
+//! Bulk import into an unused database, and bulk export from one whose filers have stopped. Each is a single
+//! transaction, so it is atomic.
 
 use std::collections::BTreeMap;
 
@@ -18,37 +18,39 @@ use super::transaction::write;
 use super::turn::Turn;
 use super::{Address, Failed, OpenError, migrations};
 
-/// Filers that said within this time that they are there.
+/// Finds a filer that has reported within the last 15 seconds.
 const AT_WORK: &str =
     "SELECT address FROM filers WHERE seen_at > clock_timestamp() - interval '15 seconds' LIMIT 1";
 const IS_EMPTY: &str = "SELECT NOT EXISTS (SELECT 1 FROM metadata) AND NOT EXISTS (SELECT 1 FROM tenants)";
 
-/// Finds a row while the metadata is here. Who was silent, or started while it was brought into files, did not hear of that.
+/// Returns a row while the database is active. A filer that was unresponsive during an export, or started
+/// during it, finds out only through this check.
 pub(super) const IS_HERE: &str = "SELECT 1 FROM cluster WHERE left_at IS NULL";
 
-/// What a filer says that still works on a database which was left.
+/// The error for a filer that still uses a database whose metadata was exported.
 pub(super) fn left() -> Failure {
     let text = "the metadata is not in this filer's database any more: it was brought into the files of another filer";
     Failure::new(ErrorCode::Unavailable, text)
 }
 
-/// Has the metadata be elsewhere. One move has one number, however often it is tried.
+/// Marks the database inactive. The move id stays the same when a move is retried.
 const LEAVE: &str = "UPDATE cluster SET left_at = now(), \
          move_id = CASE WHEN left_at IS NULL THEN gen_random_uuid() ELSE move_id END RETURNING move_id";
 const COME_BACK: &str = "UPDATE cluster SET left_at = NULL, move_id = NULL";
 
-/// What a database has of the metadata.
+/// The state of the metadata in a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Holds {
-    /// Nothing.
+    /// The database is empty.
     Nothing,
-    /// All of it, and it is used here.
+    /// The database holds the active metadata.
     All,
-    /// What it was, or was to be. It is in the files of a filer, by this move.
+    /// The database holds an inactive copy, left by an export or an unfinished import. The active metadata is
+    /// in a filer's directory. Contains the move id.
     Old(Option<Uuid>),
 }
 
-/// A transaction over everything.
+/// An exclusive transaction over all rows.
 pub(crate) struct Bulk {
     link: ClientWrapper,
     runtime: Handle,
@@ -56,13 +58,11 @@ pub(crate) struct Bulk {
 }
 
 impl Bulk {
-    /// Begins, while no filer works on the database.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
+    /// Starts the transaction. Fails if a filer is using the database.
     pub async fn begin(database: &Address, cluster: ClusterId) -> Result<Self, OpenError> {
         let link = database.connect().await?;
-        // Until the connection ends nobody else changes anything. What is committed here the files are left for: it has to last.
+        // The lock excludes all other writers until the connection closes. Commits must be synchronous,
+        // because the filer's directory is deactivated after them.
         link.batch_execute(&format!("SET synchronous_commit = on; {}", Turn::Alone.lock())).await?;
         let is_distributed = migrations::is_distributed(&link).await?;
         let place = migrations::find(&link, cluster, is_distributed).await?;
@@ -79,15 +79,12 @@ impl Bulk {
         Ok(Self { link, runtime: Handle::current(), holds })
     }
 
-    /// What was there when it began.
+    /// Returns the state of the database when the transaction began.
     pub fn holds(&self) -> Holds {
         self.holds
     }
 
-    /// Removes all rows, and the index of shared contents: it would tell of what was.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Deletes all rows and drops the shared-content index, which would be stale.
     pub async fn clear(&self) -> Result<(), OpenError> {
         let names: Vec<&str> = tables::names().collect();
         let clear = format!(
@@ -97,41 +94,35 @@ impl Bulk {
         Ok(self.link.batch_execute(&clear).await?)
     }
 
-    /// Writes rows. Blocks.
-    ///
-    /// # Errors
-    /// Those of the database: then all is undone.
+    /// Writes rows, blocking the thread. An error aborts the transaction.
     pub fn write(&self, rows: BTreeMap<Key, Option<Vec<u8>>>) -> Result<(), RowsError> {
-        // The answers of old sessions came at no time that is known.
+        // The time of imported stored replies is unknown, so it is written as 0.
         let written = self.runtime.block_on(write(&self.link, &rows, &Known::new(), (Turn::Alone, 0)));
         written.map_err(|failed: Failed| RowsError::Engine(failed.into_failure().message.into()))
     }
 
-    /// The rows as they are now. Looking blocks.
+    /// Returns a view of the current rows. Its reads block the thread.
     pub fn rows(&self) -> impl Rows + '_ {
         Moment::begun(&self.link, &self.runtime, Purpose::Alone, Known::new())
     }
 
-    /// Says that the metadata is not here, once this is committed. Gives the number of the move.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Marks the database inactive as of the commit, and returns the move id.
     pub async fn leave(&self) -> Result<Uuid, OpenError> {
         Ok(self.link.query_one(LEAVE, &[]).await?.try_get(0)?)
     }
 
-    /// Makes it last. Until the end of this value nobody else changes anything all the same.
+    /// Commits the transaction. The exclusive lock is held until this value is dropped.
     ///
     /// # Errors
-    /// Those of the database. Whether it lasts is not known then.
+    /// After an error, the transaction may or may not have committed.
     pub async fn commit(&self) -> Result<(), OpenError> {
         Ok(self.link.batch_execute("COMMIT").await?)
     }
 
-    /// Says that the metadata is here from now on, durably. After [`Bulk::commit`].
+    /// Durably marks the database active. Call this after [`Bulk::commit`].
     ///
     /// # Errors
-    /// Those of the database. Whether it is here is not known then.
+    /// After an error, the database may or may not be active.
     pub async fn come_back(&self) -> Result<(), OpenError> {
         Ok(self.link.batch_execute(COME_BACK).await?)
     }

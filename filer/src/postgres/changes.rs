@@ -1,4 +1,4 @@
-//! What a transaction has changed, as statements: for each table one that writes rows and one that removes some.
+//! Converts a transaction's changes to SQL statements, batched into writes and deletes per table.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use super::tables::{Table, table_of};
 use super::turn::Turn;
 use super::value::Value;
 
-/// Rows to set, and keys (with `None`) to remove.
+/// Rows to write. `None` deletes the key.
 pub(super) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 
-/// A statement, and a list for each of its columns.
+/// A statement with one array parameter per column.
 #[derive(Debug)]
 pub(super) struct Write {
     pub sql: String,
     pub lists: Vec<Vec<Value>>,
 }
 
-/// Rows of one table that are written alike, column after column.
+/// Rows for one statement, stored by column.
 #[derive(Default)]
 struct Lists(Vec<Vec<Value>>);
 
@@ -36,14 +36,15 @@ impl Lists {
     }
 }
 
-/// The log time after the changes.
+/// Returns the log time after the changes.
 pub(super) fn log_ms(changes: &Changes, known: &Known) -> Result<u64, RowsError> {
     let key = keys::log_time();
     let row = changes.get(&key).or_else(|| known.get(&key)).and_then(Option::as_ref);
     Ok(row.map(|row| LogTimeRow::decode(row)).transpose()?.map_or(0, |row| row.ms))
 }
 
-/// Takes the answers that are to go out of the changes, and gives a statement of their own for them: see [`super::transaction`].
+/// Removes the deletions of old stored replies from `changes` and returns a separate statement for them. See
+/// [`super::transaction`].
 pub(super) fn take_old_answers(changes: &mut Changes) -> Option<Write> {
     let (table, mut old) = (table_of(Family::Answer as u8), Lists::default());
     changes.retain(|key, value| {
@@ -56,7 +57,8 @@ pub(super) fn take_old_answers(changes: &mut Changes) -> Option<Write> {
     (!old.0.is_empty()).then(|| Write { sql: table.remove(), lists: old.0 })
 }
 
-/// The statements that write `changes`, in the order of their tables, which is the same for all transactions. `known`: what was read.
+/// Returns the statements that write `changes`. All transactions write tables in the same order. `known`
+/// holds the rows that were read.
 pub(super) fn writes(
     changes: &Changes,
     known: &Known,
@@ -80,7 +82,8 @@ pub(super) fn writes(
         }
         row.push(Value::Bytes(value.clone()));
         row.extend((table.tell)(value, log_ms)?);
-        // Whoever runs beside others was not shown whether these are there, or was told that a copy is new.
+        // A concurrent transaction assumed that these rows are new without looking them up, so a duplicate
+        // must fail the insert.
         let is_new = is(Family::Copy) && known.get(key) == Some(&None);
         let replace = turn == Turn::Alone || !(is(Family::Answer) || is(Family::DeleteQueue) || is_new);
         set.entry((table.name, replace)).or_insert_with(|| (table, Lists::default())).1.push(row);
@@ -92,14 +95,14 @@ pub(super) fn writes(
     Ok(gone.chain(set).collect())
 }
 
-/// Whether a session's row says more than the answers that were given in it.
+/// Returns true if the session row has a change that cannot be derived from the session's stored replies.
 fn is_news(key: &Key, value: &[u8], known: &Known) -> Result<bool, RowsError> {
     let before = known.get(key).and_then(Option::as_ref).map(|row| SessionRow::decode(row)).transpose()?;
     let now = SessionRow::decode(value)?;
     Ok(before.is_none_or(|before| before.expires_ms != now.expires_ms))
 }
 
-/// The statement that adds up what was counted.
+/// Returns the statement that adds the transaction's counter deltas.
 pub(super) fn counted(changes: &Changes, known: &Known, turn: Turn) -> Result<Option<Statement>, RowsError> {
     let key = keys::counters();
     let Some(Some(now)) = changes.get(&key) else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! How the database is reached: what an operator says, and a pool of connections with limits.
+//! Connection string parsing, TLS, session settings and the connection pool.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,29 +22,27 @@ use crate::limits::{
     POSTGRES_KEEPALIVE_RETRIES, POSTGRES_STATEMENT_TIMEOUT,
 };
 
-/// Why a database can't even be asked.
+/// An invalid database configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum AddressError {
-    /// Not understood. It may hold a password, so nothing of it is repeated.
+    /// The connection string is malformed. The message omits it because it may contain a password.
     #[error(
         "the address of the database is not understood: write postgres://USER:PASSWORD@HOST/DATABASE, or host=… user=… \
          password=… dbname=…, with sslmode=require for TLS"
     )]
     Malformed,
-    /// A file of certificates.
+    /// The CA certificate file is unusable.
     #[error("{path} holds no certificates that can be used: {why}", path = path.display())]
     Certificates {
-        /// The file.
         path: PathBuf,
-        /// Why.
         why: String,
     },
-    /// TLS is asked for, and nobody can be trusted.
+    /// TLS is required, but there are no trusted root certificates.
     #[error("this system trusts no certificates: name those of the database with --postgres-ca")]
     NoRoots,
 }
 
-/// Where the database is and how it is spoken to. Holds a password, and shows nothing.
+/// Connection settings for the database. They may contain a password, so `Debug` prints none of them.
 #[derive(Clone)]
 pub struct Address {
     config: tokio_postgres::Config,
@@ -58,11 +56,8 @@ impl fmt::Debug for Address {
 }
 
 impl Address {
-    /// Reads a connection string, as PostgreSQL's own programs take it. With `sslmode=require` the database's certificate is checked:
-    /// against `ca`, or by what the system trusts.
-    ///
-    /// # Errors
-    /// See [`AddressError`].
+    /// Parses a libpq-style connection string. With `sslmode=require`, the server certificate is verified
+    /// against `ca`, or else against the system's roots.
     pub fn parse(text: &str, ca: Option<&Path>) -> Result<Self, AddressError> {
         let mut config: tokio_postgres::Config = text.trim().parse().map_err(|_| AddressError::Malformed)?;
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
@@ -78,9 +73,10 @@ impl Address {
         if config.get_application_name().is_none() {
             config.application_name("haystore filer");
         }
-        // Of several hosts the one that takes writes: after a failover that is another.
+        // With several hosts, connect to the primary, which changes after a failover.
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-        // The one tells of a machine that is gone where something was sent to it, the others where only an answer is awaited.
+        // `tcp_user_timeout` detects a dead peer while data is unacknowledged. Keepalives detect one while
+        // waiting for a reply.
         config
             .connect_timeout(POSTGRES_CONNECT_TIMEOUT)
             .tcp_user_timeout(POSTGRES_STATEMENT_TIMEOUT)
@@ -90,7 +86,7 @@ impl Address {
         Ok(Self { config, tls })
     }
 
-    /// Whether others could read what is said: it leaves this machine without TLS.
+    /// Returns true if traffic would leave this machine without TLS.
     pub fn is_readable(&self) -> bool {
         let near = |host: &Host| match host {
             Host::Unix(_) => true,
@@ -101,9 +97,9 @@ impl Address {
         self.tls.is_none() && !all_near
     }
 
-    /// One connection, for work that takes as long as it takes. It ends when it is dropped.
+    /// Opens a connection outside the pool, with no statement timeout. It closes on drop.
     pub(super) async fn connect(&self) -> Result<ClientWrapper, tokio_postgres::Error> {
-        // What goes wrong with it is told by the statement that waits.
+        // Connection errors are reported by the pending statement.
         let link = match self.tls.clone() {
             None => {
                 let (client, connection) = self.config.connect(NoTls).await?;
@@ -118,7 +114,7 @@ impl Address {
         Ok(link)
     }
 
-    /// Connections for many.
+    /// Creates the connection pool.
     pub(super) fn pool(&self, durability: Durability) -> Result<Pool, deadpool_postgres::BuildError> {
         let how = ManagerConfig { recycling_method: RecyclingMethod::Fast };
         let manager = match self.tls.clone() {
@@ -140,8 +136,8 @@ impl Address {
     }
 }
 
-/// Works on a connection of the pool. Where that panics the connection ends: a transaction is open on it, and whoever had it next would work
-/// within that.
+/// Runs `work` on a pooled connection. A panic closes the connection, because its next user would otherwise
+/// run inside the open transaction.
 pub(super) fn worked_on<T>(link: Object, work: impl FnOnce(&ClientWrapper) -> T) -> (Object, T) {
     match catch_unwind(AssertUnwindSafe(|| work(&link))) {
         Ok(done) => (link, done),
@@ -152,19 +148,20 @@ pub(super) fn worked_on<T>(link: Object, work: impl FnOnce(&ClientWrapper) -> T)
     }
 }
 
-/// A connection of the pool for whoever may fail, or stop waiting, in the middle of what is done on it. It goes back by [`Lent::give_back`]
-/// alone. Else it ends: the database may still be at work there, or within a transaction, and so would be whoever had it next.
+/// A pooled connection for callers that may fail or be cancelled midway. Only [`Lent::give_back`] returns it
+/// to the pool. Dropping it closes the connection, which may still be running a statement or be inside a
+/// transaction.
 #[derive(Default)]
 pub(super) struct Lent(Option<Object>);
 
 impl Lent {
-    /// Takes one.
+    /// Takes a connection from the pool.
     pub async fn take_from(&mut self, pool: &Pool) -> Result<&ClientWrapper, PoolError> {
         let link: &ClientWrapper = self.0.insert(pool.get().await?);
         Ok(link)
     }
 
-    /// After all that was asked was answered.
+    /// Returns the connection to the pool. Call this only after all statements have completed.
     pub fn give_back(mut self) {
         self.0 = None;
     }
@@ -176,17 +173,18 @@ impl Drop for Lent {
     }
 }
 
-/// Each statement finds its rows by a key. A plan that was made while a table was empty must not read all of it later, and conflict with
-/// everybody; and the costs that stand for "never" would have the statements compiled, and run by several processes.
+/// Planner settings. Every statement finds its rows by key. A plan made while a table was empty must not scan
+/// the whole table later, which would conflict with every writer. JIT and parallel query are off because the
+/// huge costs of disabled plan types would trigger them.
 const PLANS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_hashjoin = off; \
                      SET enable_mergejoin = off; SET jit = off; SET max_parallel_workers_per_gather = 0";
 
-/// Citus joins tables that are spread by different columns only where it is told to. Elsewhere this is a name that nobody looks at.
+/// Citus needs this setting to join tables with different distribution columns. Other servers ignore it.
 const JOINS: &str = "SET citus.enable_repartition_joins = on";
 
-/// Locks belong to a connection. Where the machine at its other end is gone without a word the database finds out, and gives them back:
-/// by itself it would after two hours, in which nobody could write. The last of these is for an answer that nobody takes: while one is on its
-/// way no keepalives are sent. Over a Unix socket they are all passed over.
+/// Server-side TCP settings that detect a dead filer and so release its locks. The default takes two hours,
+/// during which all writes would block. `tcp_user_timeout` covers an unacknowledged reply, during which no
+/// keepalives are sent. Unix sockets ignore these settings.
 fn alive() -> String {
     format!(
         "SET tcp_keepalives_idle = {}; SET tcp_keepalives_interval = {}; SET tcp_keepalives_count = {}; SET tcp_user_timeout = {}",
@@ -197,7 +195,7 @@ fn alive() -> String {
     )
 }
 
-/// What holds on every connection of the pool.
+/// Returns the session settings for every pooled connection.
 fn settings(durability: Durability) -> String {
     let commit = match durability {
         Durability::Sync => "on",
@@ -244,7 +242,7 @@ mod tests {
 
     use super::*;
 
-    /// Who waits for an answer sends nothing, and would wait for the system's two hours.
+    /// A client that waits for a reply sends nothing, so by default it would wait two hours.
     #[test]
     fn a_database_whose_machine_died_is_given_up_within_half_a_minute() {
         let Address { config, .. } = Address::parse("host=10.0.0.50 user=haystore", None).unwrap();

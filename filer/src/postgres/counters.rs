@@ -1,8 +1,8 @@
-//! The counters, spread over rows that are never written by two at once.
+//! Global counters, striped over rows so that no two transactions write the same row concurrently.
 //!
-//! Nearly every command counts something, so one row of counters would have all of them wait for each other. Each lane has its own, and
-//! what counts is their sum. A command that runs beside others is shown counters that stand far from zero and keeps the difference that
-//! it made: no command of a tenant decides by them.
+//! Nearly every command changes a counter, so a single row would serialize them all. Each lane has its own
+//! row, and a counter's value is the sum of all rows. A concurrent command sees large placeholder values, and
+//! only its delta is stored. This is safe because no tenant command depends on a counter's value.
 
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::values::Counters;
@@ -23,7 +23,7 @@ const NAMES: [&str; 9] = [
     "sessions",
 ];
 
-/// Far enough from zero for whatever one transaction takes away.
+/// The placeholder value. It is large enough that no transaction can decrement it to zero.
 const AFLOAT: u64 = 1 << 40;
 
 fn numbers(counters: &Counters) -> [u64; 9] {
@@ -76,18 +76,18 @@ fn counters(numbers: [u64; 9]) -> Counters {
     }
 }
 
-/// What a command is shown that runs beside others.
+/// Returns the placeholder counters that a concurrent command sees.
 pub(super) fn afloat() -> Counters {
     counters([AFLOAT; 9])
 }
 
-/// Asks for the sums.
+/// Returns the query that sums all stripes.
 pub(super) fn sum() -> String {
     let sums = NAMES.map(|name| format!("sum({name})::bigint"));
     format!("SELECT {} FROM counters", sums.join(", "))
 }
 
-/// The answer to [`sum`]; `None` where nothing was ever counted.
+/// Decodes the result of [`sum`]. Returns `None` if the table is empty.
 pub(super) fn read_sum(row: &SqlRow) -> Result<Option<Counters>, RowsError> {
     let mut sums = [0; 9];
     for (at, sum) in sums.iter_mut().enumerate() {
@@ -99,7 +99,7 @@ pub(super) fn read_sum(row: &SqlRow) -> Result<Option<Counters>, RowsError> {
     Ok(Some(counters(sums)))
 }
 
-/// Adds to one of the rows what a transaction has made of the counters that it was shown.
+/// Returns the statement that adds the difference between `now` and `shown` to one stripe.
 pub(super) fn add(stripe: i64, shown: &Counters, now: &Counters) -> Statement {
     let difference =
         numbers(now).into_iter().zip(numbers(shown)).map(|(now, shown)| now.wrapping_sub(shown) as i64);

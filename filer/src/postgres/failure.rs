@@ -1,4 +1,4 @@
-//! What went wrong with a transaction, and what that means for whoever waits.
+//! Classifies transaction failures and maps them to the errors that callers see.
 
 use std::error::Error as _;
 
@@ -7,20 +7,21 @@ use hay_namespace::rows::RowsError;
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 
-/// Why a transaction came to nothing.
+/// Why a transaction failed.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// Another one was quicker. Nothing was done; again it may go through.
+    /// A serialization conflict or deadlock. Nothing was written, and a retry may succeed.
     Conflict(String),
-    /// Something is there that was taken to be new. Nothing was done; alone it will be looked for.
+    /// A row that was assumed to be new already exists. Nothing was written, and an exclusive rerun will look
+    /// the row up.
     Known(String),
-    /// The database is gone, or about to go. Whether it was done is not known.
+    /// The database is unreachable or shutting down. The transaction may or may not have committed.
     Gone(String),
-    /// It will not be done.
+    /// A failure that is not retried.
     Refused(Failure),
 }
 
-/// An error in its own words and those of its cause. Holds no secret: the address is not in it.
+/// Formats an error with its cause. The text contains no secret, because it omits the connection string.
 pub(super) fn told(error: &Error) -> String {
     match error.source() {
         Some(source) => format!("{error}: {source}"),
@@ -41,7 +42,7 @@ impl From<RowsError> for Failed {
                 Some(source) => Self::of(source),
                 None => Self::Refused(Failure::new(ErrorCode::Internal, error.to_string())),
             },
-            // A newer filer can.
+            // A filer of a newer release can handle these rows.
             RowsError::Newer { .. } => Self::Refused(Failure::new(
                 ErrorCode::Unavailable,
                 format!("the metadata can't be changed here: {error}"),
@@ -70,7 +71,7 @@ impl Failed {
         let refused = |code, text| Self::Refused(Failure::new(code, text));
         match *code {
             SqlState::UNIQUE_VIOLATION => Self::Known(text),
-            // Of statements that are sent together, those behind the one that failed say the last.
+            // In a pipeline, the statements after a failed one report `IN_FAILED_SQL_TRANSACTION`.
             SqlState::T_R_SERIALIZATION_FAILURE
             | SqlState::T_R_DEADLOCK_DETECTED
             | SqlState::IN_FAILED_SQL_TRANSACTION => Self::Conflict(text),
@@ -80,9 +81,9 @@ impl Failed {
             SqlState::QUERY_CANCELED | SqlState::LOCK_NOT_AVAILABLE | SqlState::OUT_OF_MEMORY => {
                 refused(ErrorCode::Overloaded, format!("the database is too busy: {text}"))
             }
-            // One that was a primary, or has no place for another connection.
+            // The server is a demoted primary, or has no free connection slot.
             SqlState::READ_ONLY_SQL_TRANSACTION | SqlState::TOO_MANY_CONNECTIONS => Self::Gone(text),
-            // Shutting down, starting, terminated; and all that is wrong with a connection.
+            // Server shutdown or startup, a terminated session, or any connection error.
             _ if ["57P", "08", "25P03"].iter().any(|class| code.code().starts_with(class)) => {
                 Self::Gone(text)
             }
@@ -96,7 +97,7 @@ impl Failed {
         }
     }
 
-    /// What the caller is told in the end.
+    /// Converts to the error for the caller, after any retries.
     pub fn into_failure(self) -> Failure {
         match self {
             Self::Refused(failure) => failure,

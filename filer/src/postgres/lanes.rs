@@ -1,4 +1,4 @@
-//! Where commands wait for their turn. Those of one lane that wait together share a transaction.
+//! Per-lane command queues. Commands that wait in the same lane share a transaction.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use super::transaction::Asked;
 use super::turn::{LANES, Turn};
 use crate::limits::POSTGRES_COMMANDS_MAX;
 
-/// A command, and who waits for what it gives.
+/// A queued command and the channel for its reply.
 pub(super) struct Waiting {
     pub asked: Asked,
     pub fence: Option<Fence>,
@@ -23,11 +23,11 @@ pub(super) struct Waiting {
 #[derive(Default)]
 struct Lane {
     waiting: VecDeque<Waiting>,
-    /// Somebody works on it, and will look again.
+    /// True while a worker is running. It checks the queue again before it stops.
     at_work: bool,
 }
 
-/// All lanes, and the one of those that run alone.
+/// One queue per lane, plus one for exclusive commands.
 pub(super) struct Lanes(Vec<Mutex<Lane>>);
 
 impl Default for Lanes {
@@ -44,10 +44,10 @@ impl Lanes {
         })
     }
 
-    /// Puts a command into its lane. Says whether somebody has to begin to work on it.
+    /// Enqueues a command. Returns true if the caller must start a worker for the lane.
     ///
     /// # Errors
-    /// `overloaded` where too many wait.
+    /// Returns `overloaded` if the queue is full.
     pub fn push(&self, turn: Turn, waiting: Waiting) -> Result<bool, Failure> {
         let full =
             || Failure::new(ErrorCode::Overloaded, "too many commands wait for the metadata's database");
@@ -59,11 +59,13 @@ impl Lanes {
         Ok(!std::mem::replace(&mut lane.at_work, true))
     }
 
-    /// The commands of the next transaction. None: whoever worked on the lane is done.
+    /// Dequeues the commands for the next transaction. An empty result means that the lane's worker must
+    /// stop.
     pub fn next(&self, turn: Turn) -> Vec<Waiting> {
         let Some(mut lane) = self.of(turn).map(Mutex::lock) else { return Vec::new() };
         let most = if turn == Turn::Alone { 1 } else { POSTGRES_COMMANDS_MAX };
-        // What the background does shows its lease, and is alone in its transaction: without the lease that fails, with all that is in it.
+        // A background command is fenced by the lease and gets its own transaction, because a lost lease
+        // fails the whole transaction.
         let until_fenced = lane.waiting.iter().position(|waiting| waiting.fence.is_some());
         let most = most.min(until_fenced.unwrap_or(usize::MAX).max(1)).min(lane.waiting.len());
         lane.at_work = most > 0;

@@ -1,7 +1,7 @@
-//! Which filers there are on one database, and which of them does the background's work: the one that holds a lease there.
+//! Tracks the filers that share a database, and elects the one that runs background jobs by means of a lease.
 //!
-//! The lease is kept by the database's clock. Whoever works in the background shows it in each transaction, and holds it there until that
-//! ends: one that was replaced and does not know it yet changes nothing.
+//! Lease expiry uses the database's clock. Every background transaction checks the lease and locks its row
+//! until the transaction ends. A deposed holder therefore cannot change anything, even before it notices.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,16 +22,18 @@ use super::statements::Statement;
 use super::value::Value;
 use crate::limits::{POSTGRES_LEASE, POSTGRES_LEASE_RENEWED};
 
-/// Takes the lease from another filer once it is over, and once no transaction is under way that shows it: `FOR UPDATE` waits for these. To change
-/// the row would not, since its key stays. The update then counts for as much as that lock: whoever began before, and sees the row as it was,
-/// can't show it any more.
+/// Takes over another filer's expired lease. `FOR UPDATE` waits for transactions that have checked the lease;
+/// a plain update would not, because the key is unchanged. The update then inherits that lock strength, so an
+/// older transaction that still sees the previous row fails its check.
 const TAKE_OVER: &str = "UPDATE leases SET holder = $1, term = term + 1 \
      WHERE name = (SELECT name FROM leases WHERE name = 'background' AND holder <> $1 AND ends_at < clock_timestamp() FOR UPDATE)";
-/// Renews one's own lease, or makes the first. It takes none over, not even one that has ended meanwhile: it waits for nobody.
+/// Renews this filer's lease, or creates the first one. It never takes over a lease, even an expired one,
+/// because it does not wait for the holder's transactions.
 const TAKE: &str = "INSERT INTO leases AS held (name, holder, term, ends_at) \
      VALUES ('background', $1, 1, clock_timestamp() + $2::bigint * interval '1 millisecond') \
      ON CONFLICT (name) DO UPDATE SET ends_at = excluded.ends_at WHERE held.holder = excluded.holder RETURNING held.term";
-/// Shows the lease, by the weakest lock. A transaction that waits for a standby keeps it, and each [`TAKE`] locks the row as well, also where it changes nothing.
+/// Checks the lease with the weakest row lock. A transaction keeps its lock while it waits for a standby, and
+/// must not block [`TAKE`], which locks the row even when it changes nothing.
 const SHOW: &str =
     "SELECT 1 FROM leases WHERE name = 'background' AND holder = $1 AND term = $2 FOR KEY SHARE";
 const GIVE_BACK: &str =
@@ -40,14 +42,16 @@ const COME: &str = "INSERT INTO filers (filer_id, address, state_version, seen_a
      ON CONFLICT (filer_id) DO UPDATE \
      SET address = excluded.address, state_version = excluded.state_version, seen_at = excluded.seen_at";
 const GO: &str = "DELETE FROM filers WHERE filer_id = $1 OR seen_at < clock_timestamp() - interval '1 day'";
-/// Those that were seen within some minutes.
+/// Lists the filers seen in the last five minutes.
 const LIST: &str = "SELECT filer_id, address, (extract(epoch FROM clock_timestamp() - seen_at) * 1000)::bigint, \
          EXISTS (SELECT 1 FROM leases WHERE name = 'background' AND holder = filer_id AND ends_at > clock_timestamp()), state_version \
      FROM filers WHERE seen_at > clock_timestamp() - interval '5 minutes' ORDER BY address, filer_id LIMIT 64";
 
-/// Begins what holds for some seconds, and is said again before they are over. It waits for no standby: while one is away filers would not be
-/// seen any more, though they read, and each try would take a connection. What a database that takes over does not know of it does no harm:
-/// a transaction shows who holds the lease, and in which term. Only [`TAKE_OVER`] may wait for a transaction that waits for one.
+/// Begins a transaction for heartbeats and lease renewals, which repeat every few seconds. It does not wait
+/// for a synchronous standby. Otherwise, while the standby is down, filers that still serve reads would
+/// appear dead, and each attempt would tie up a connection. Losing these writes in a failover is harmless,
+/// because transactions check the holder and term. Only [`TAKE_OVER`] can block, on a transaction that is
+/// waiting for a standby.
 const BRIEFLY: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local";
 
 async fn briefly(link: &ClientWrapper, statement: &Statement) -> Result<Vec<Row>, Error> {
@@ -57,7 +61,7 @@ async fn briefly(link: &ClientWrapper, statement: &Statement) -> Result<Vec<Row>
     Ok(rows)
 }
 
-/// A lease as a transaction shows it.
+/// The fencing token (lease holder and term) that a background transaction checks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fence {
     holder: i64,
@@ -65,33 +69,34 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    /// Finds a row while the lease is held, and keeps it from being taken.
+    /// Returns a statement that finds a row only while the lease is held, and blocks a takeover until the
+    /// transaction ends.
     pub fn check(&self) -> Statement {
         Statement { sql: SHOW.to_owned(), values: vec![Value::Number(self.holder), Value::number(self.term)] }
     }
 }
 
-/// How things stand, as one filer knows it.
+/// This filer's view of the filers that share the database.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Standing {
-    /// All filers that were seen lately.
+    /// All recently seen filers.
     pub filers: Vec<GroupMember>,
-    /// The one that does the background's work.
+    /// The lease holder, which runs the background jobs.
     pub leader: Option<MemberId>,
-    /// The newest version of what commands do that all of them know; 0 while that is not known.
+    /// The highest state-machine version that all of them support, or 0 if not yet known.
     pub state_version: u8,
-    /// Why the database does not answer, if it does not.
+    /// The error, if the database is unavailable.
     pub problem: Option<String>,
 }
 
 impl Postgres {
-    /// The lease, while this filer holds it.
+    /// Returns the fencing token if this filer holds the lease.
     pub(super) fn fence(&self) -> Option<Fence> {
         let term = *self.term.borrow();
         term.map(|term| Fence { holder: self.me, term })
     }
 
-    /// Says that this filer is there and takes the lease when it is free, until `stop`.
+    /// Sends heartbeats and acquires or renews the lease until `stop` is set.
     pub(crate) async fn attend(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let mut held_since = self.clock.monotonic();
         loop {
@@ -109,7 +114,8 @@ impl Postgres {
                     if before.is_none() {
                         tracing::warn!(problem, "the metadata's database can't be used");
                     }
-                    // Others can't have taken the lease before it was over.
+                    // No other filer can take the lease before it expires, so keep it until shortly before
+                    // then.
                     if self.clock.monotonic().saturating_sub(held_since)
                         > POSTGRES_LEASE - POSTGRES_LEASE_RENEWED
                     {
@@ -163,7 +169,7 @@ impl Postgres {
                 id,
                 address: row.try_get(1)?,
                 voter: false,
-                // What one has written the others have.
+                // All filers read the same database, so none lags.
                 lag: Some(0),
                 heard_ago: Some(Duration::from_millis(row.try_get::<_, i64>(2)?.unsigned_abs())),
                 problem: None,

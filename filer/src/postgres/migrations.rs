@@ -1,4 +1,4 @@
-//! The tables, version after version: each migration is one transaction and runs once, in order.
+//! Schema migrations. Each is one transaction and runs once, in order.
 
 use hay_common::ids::ClusterId;
 use tokio_postgres::Client;
@@ -6,17 +6,18 @@ use uuid::Uuid;
 
 use super::OpenError;
 
-/// Taken while the tables change, so that filers which start together wait for each other. The other locks: [`super::turn`].
+/// Advisory lock held during migration, so that filers that start together take turns. See [`super::turn`]
+/// for the other locks.
 const CHANGING: i64 = 0x6861_795f_7461_626c;
 
-/// One step.
+/// One schema version.
 struct Migration {
     sql: &'static str,
-    /// Tables that it makes and that are partitioned by tenant.
+    /// The tables that this migration creates and that are partitioned by tenant.
     partitioned: &'static [&'static str],
 }
 
-/// Only ever longer: what stands here has run somewhere.
+/// Append only: existing entries have already run on deployed databases.
 const MIGRATIONS: &[Migration] = &[
     Migration {
         sql: include_str!("migrations/0001_metadata.sql"),
@@ -27,43 +28,45 @@ const MIGRATIONS: &[Migration] = &[
     Migration { sql: include_str!("migrations/0004_audit.sql"), partitioned: &[] },
 ];
 
-/// Partitions of each such table.
+/// Number of partitions per partitioned table.
 const PARTITIONS: u32 = 16;
 
-/// YugabyteDB keeps the rows of a table by the hash of their keys, unless it is told to keep them in order, and would read the whole table for
-/// each range. Others have no such setting: nothing is found, and nothing is done.
+/// Turns off YugabyteDB's default hash sharding, with which every range scan would read the whole table.
+/// Other databases lack the setting, so the statement has no effect there.
 const IN_ORDER: &str =
     "SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'yb_use_hash_splitting_by_default'";
 
-/// YugabyteDB makes each table in a transaction of its own. What a migration that was cut off has made there must not hinder the next try.
+/// Rewrites that make DDL idempotent. YugabyteDB creates each table in its own transaction, so an interrupted
+/// migration can leave objects that must not block the retry.
 const REPEATABLE: [(&str, &str); 3] = [
     ("CREATE TABLE ", "CREATE TABLE IF NOT EXISTS "),
     ("CREATE VIEW ", "CREATE OR REPLACE VIEW "),
     ("ADD COLUMN ", "ADD COLUMN IF NOT EXISTS "),
 ];
 
-/// What makes a table a partitioned one.
+/// The clause that makes a table partitioned.
 const BY_TENANT: &str = " PARTITION BY HASH (tenant_id)";
 
-/// Whether the database distributes tables over nodes by itself, as Citus does.
+/// Returns true if the database has Citus, which distributes tables over nodes itself.
 pub(super) async fn is_distributed(client: &Client) -> Result<bool, tokio_postgres::Error> {
     let citus = "SELECT EXISTS (SELECT 1 FROM pg_extension WHERE extname = 'citus')";
     client.query_one(citus, &[]).await?.try_get(0)
 }
 
-/// Where the metadata of a database is.
+/// Where the active metadata is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
-    /// In it.
+    /// In this database.
     Here,
-    /// In the files of a filer, by this move. An old one has none.
+    /// In a filer's directory. Contains the move id, which moves by older releases lack.
     Left(Option<Uuid>),
 }
 
-/// Brings the tables up to date, and has them belong to a cluster that keeps its metadata there.
+/// Migrates the schema and claims the database for `cluster`.
 ///
 /// # Errors
-/// Also where a newer program has made them, another cluster has them, or the metadata is elsewhere.
+/// Fails if the schema is from a newer release, the database belongs to another cluster, or its metadata was
+/// moved out.
 pub(super) async fn migrate(
     client: &Client,
     cluster: ClusterId,
@@ -75,10 +78,10 @@ pub(super) async fn migrate(
     }
 }
 
-/// The same, and says where the metadata is.
+/// Like `migrate`, but returns where the active metadata is instead of requiring it to be here.
 ///
 /// # Errors
-/// Also where a newer program has made them, or another cluster has them.
+/// Fails if the schema is from a newer release or the database belongs to another cluster.
 pub(super) async fn find(
     client: &Client,
     cluster: ClusterId,
@@ -130,7 +133,8 @@ async fn bring_up(client: &Client, is_distributed: bool) -> Result<(), OpenError
 }
 
 impl Migration {
-    /// Where tables are distributed, a shard is what a partition is elsewhere. `is_piecemeal`: some of it may have been done before.
+    /// Returns the migration's SQL. With `is_distributed`, shards take the place of partitions. With
+    /// `is_piecemeal`, the SQL tolerates a partly applied earlier attempt.
     fn text(&self, is_distributed: bool, is_piecemeal: bool) -> String {
         let mut sql = self.sql.to_owned();
         if is_distributed {
@@ -167,7 +171,8 @@ mod tests {
             }
             let made = client.query_one("SELECT count(*) FROM files, cluster", &[]).await.unwrap();
             assert_eq!(made.get::<_, i64>(0), 0);
-            // Elsewhere a table of that name is somebody else's.
+            // With transactional DDL, an existing table belongs to another application, so the migration must
+            // fail.
             assert!(client.batch_execute(&MIGRATIONS[0].text(is_distributed, false)).await.is_err());
         }
     }

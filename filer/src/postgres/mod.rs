@@ -1,11 +1,13 @@
-//! The metadata in PostgreSQL, for those who outgrow one machine.
+//! Metadata storage in PostgreSQL, for deployments that outgrow one machine.
 //!
-//! The namespace does not know of it: it reads rows and leaves changes, here as over every other engine, so the same commands give the same
-//! answers. What differs is who sees to their order. There is no replicated log: a command, or some that wait together, are one transaction,
-//! and any number of filers work side by side on one database. Such a filer keeps nothing that others could have changed.
+//! The state machine is the same as on every other engine: it reads rows and returns changes, so the same
+//! commands give the same replies. The difference is that the database orders the commands. There is no
+//! replicated log. A command, or a batch of waiting commands, is one transaction, and any number of filers
+//! share the database. A filer caches nothing that another filer could change.
 //!
-//! `tables` and `statements` bring rows into tables; `rows` reads them, `changes` writes them; `transaction` puts a command between the two;
-//! `turn` and `lanes` say who waits for whom; `lease` says who does the background's work; `news` looks for all who wait for a change.
+//! `tables` and `statements` map rows to tables, `rows` reads them and `changes` writes them. `transaction`
+//! applies commands between the read and the write. `turn` and `lanes` control concurrency, `lease` elects
+//! the filer that runs background jobs, and `news` polls for changes on behalf of waiting clients.
 
 mod ahead;
 mod bulk;
@@ -68,55 +70,55 @@ use self::turn::{Turn, UNLOCK, lock_to_look};
 use crate::awaited::Awaited;
 use crate::store::to_failure;
 
-/// After so many conflicts a transaction runs alone: then nobody is quicker.
+/// Conflicts after which a transaction runs exclusively, where it cannot conflict again.
 const ALONE_AFTER: u32 = 2;
-/// Tries of a query, each over a connection of its own.
+/// Attempts per query, each on a different connection.
 const LOOKS_MAX: u32 = 3;
-/// Between tries. How many there are is decided elsewhere.
+/// Backoff between transaction attempts. The retry loop limits their number itself.
 const AGAIN: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(2),
     pause_max: Duration::from_millis(500),
 };
 
-/// Why the metadata can't be had from a database.
+/// Why a metadata database cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// It does not answer, or refuses.
+    /// The database is unreachable or returned an error.
     #[error("the metadata's database can't be used: {0}")]
     Database(String),
-    /// A newer program has changed the tables.
+    /// A newer release has migrated the schema.
     #[error(
         "the metadata's tables have version {found}; this program knows versions up to {known}: use the newer program"
     )]
     Newer {
-        /// The version that was found.
+        /// The database's schema version.
         found: i32,
-        /// The newest that is known.
+        /// The newest version that this release supports.
         known: i32,
     },
-    /// Somebody else's.
+    /// The database belongs to another cluster.
     #[error("the database holds the metadata of cluster {found}, not of {wanted}: name another one")]
     Foreign {
-        /// Whose it is.
+        /// The cluster that owns the database.
         found: ClusterId,
-        /// Whose it should be.
+        /// The expected cluster.
         wanted: ClusterId,
     },
-    /// It was brought into files.
+    /// The metadata was moved to a filer's directory.
     #[error(
         "the metadata of this database is in the files of a filer: use those. If they say that it is here, a move was cut off: run \
          `hay filer convert` once more, as before. (Where the files are lost, `UPDATE cluster SET left_at = NULL` has the database used \
          as it was)"
     )]
     Left,
-    /// A filer works there.
+    /// The filer at this address is using the database.
     #[error("the filer at {0} works on this database: stop all of them first")]
     InUse(String),
-    /// Something is there.
+    /// The database already holds metadata.
     #[error("the database holds metadata already: name an empty one")]
     NotEmpty,
-    /// Nothing is there.
+    /// The database holds no metadata.
     #[error("the database holds no metadata of a filer: name another one")]
     Empty,
 }
@@ -137,25 +139,24 @@ pub(crate) struct Postgres {
     reads: Arc<Semaphore>,
     writes: Semaphore,
     lanes: Lanes,
-    /// Whose tree a token opens, to choose a lane and to read ahead by. What a command may do is always read anew.
+    /// Cache of each token's tenant, used only to choose a lane and to prefetch. Permissions are always read
+    /// from the database.
     tenants: Mutex<HashMap<TokenHash, TenantId>>,
-    /// This filer among the others.
+    /// This filer's id among those that share the database.
     me: i64,
     address: String,
     term: watch::Sender<Option<u64>>,
     standing: Mutex<Standing>,
-    /// The metadata went into files: what is here is old.
+    /// True if the metadata was moved to a filer's directory, so the database is stale.
     is_left: AtomicBool,
-    /// Rows that somebody waits for here: see [`Postgres::look_for_news`].
+    /// Rows that this filer's clients are watching. See [`Postgres::look_for_news`].
     awaited: Awaited,
     known: AtomicU8,
 }
 
 impl Postgres {
-    /// Opens the metadata of `cluster` at `database`, and makes or updates its tables. `address`: where this filer is reached.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
+    /// Opens the metadata of `cluster` in `database`, creating or migrating the tables. `address` is this
+    /// filer's advertised address.
     pub async fn open(
         database: &Address,
         cluster: ClusterId,
@@ -186,7 +187,7 @@ impl Postgres {
             writes: Semaphore::new(POSTGRES_WRITES_MAX),
             lanes: Lanes::default(),
             tenants: Mutex::default(),
-            // Like a member's: whoever reads JSON can hold it.
+            // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
             me: i64::try_from(random.u64() >> 12).unwrap_or(1),
             address: address.to_owned(),
             term: watch::Sender::new(None),
@@ -199,10 +200,10 @@ impl Postgres {
         }))
     }
 
-    /// Has a command applied, durably. Once called, it is applied even if the caller no longer waits.
+    /// Applies a command durably. Once queued, the command is applied even if the caller stops waiting.
     ///
     /// # Errors
-    /// `not_leader` where another filer does the background's work, and this is some of it; those of the database.
+    /// Returns `not_leader` for a background command if this filer does not hold the lease.
     pub async fn propose(self: &Arc<Self>, proposal: Proposal) -> Result<Reply, Failure> {
         let is_client = matches!(proposal.op.bare(), Op::Client(_) | Op::ClientIn { .. });
         let of_any = matches!(
@@ -225,17 +226,18 @@ impl Postgres {
             Op::ClientIn { tree, .. } | Op::NoteRead(GuestRead { tree, .. }) | Op::NoteReads { tree, .. } => {
                 Some(*tree)
             }
-            // It concerns nobody else, however much it is.
+            // These affect only one tenant, so they run in its lane.
             Op::Carry { tenant, .. } | Op::Fold { tenant, .. } => Some(*tenant),
             _ => None,
         };
-        // Some of it concerns several tenants, and all of it the audit log, which one writes at a time.
+        // Some of these commands affect several tenants, and all write the audit log, which allows one writer
+        // at a time.
         let is_everybodys = ahead::client(&proposal)
             .is_some_and(|c| matches!(c.action, Action::Administer(_) | Action::Sharing(_)));
         let turn = match tenant {
             _ if is_everybodys || self.isolation.is_distributed => Turn::Alone,
             Some(tenant) => Turn::of(tenant),
-            // Nobody's token: it will be refused.
+            // The token is unknown, so the command will be rejected.
             None if is_client => Turn::Lane(0),
             None => Turn::Alone,
         };
@@ -246,14 +248,14 @@ impl Postgres {
         answer.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?
     }
 
-    /// Works on a lane until nobody waits there.
+    /// Processes a lane until its queue is empty.
     async fn work(self: Arc<Self>, turn: Turn) {
         loop {
             let waiting = self.lanes.next(turn);
             let Some(first) = waiting.first() else { return };
             let fence = first.fence;
             let (asked, replies): (Vec<_>, Vec<_>) = waiting.into_iter().map(|w| (w.asked, w.reply)).unzip();
-            // Whoever does not wait any more needs no answer.
+            // Send errors are ignored: the caller has stopped waiting.
             match self.apply(asked.into(), turn, fence).await {
                 Ok(given) => {
                     given.into_iter().zip(replies).for_each(|(given, reply)| drop(reply.send(given)))
@@ -263,8 +265,8 @@ impl Postgres {
         }
     }
 
-    /// Applies commands in one transaction, as often as it takes. Each acts once all the same: a client's by its number, and what the
-    /// background does goes on from what is there.
+    /// Applies commands in one transaction, with retries. Retrying is safe: client commands are deduplicated
+    /// by sequence number, and background commands continue from the stored state.
     async fn apply(
         self: &Arc<Self>,
         asked: Arc<[Asked]>,
@@ -294,7 +296,7 @@ impl Postgres {
                     }
                 }
                 Failed::Known(why) => {
-                    // Alone nothing is taken for granted.
+                    // An exclusive transaction assumes nothing, so a rerun would not help.
                     if turn == Turn::Alone {
                         return Err(failed.into_failure());
                     }
@@ -329,7 +331,7 @@ impl Postgres {
                 Transaction { link, runtime, isolation, turn, fence, known }.run(&asked)
             });
             if matches!(done, Err(Failed::Gone(_))) {
-                // What state it is in nobody knows.
+                // The connection's state is unknown, so close it.
                 drop(Object::take(link));
             }
             done
@@ -343,14 +345,13 @@ impl Postgres {
         })
     }
 
-    /// Comes back when all that could be seen before lasts as long as what is acknowledged, on standbys too.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Waits until everything that was visible before the call is as durable as an acknowledged write,
+    /// including on standbys.
     pub async fn settled(self: &Arc<Self>) -> Result<(), Failure> {
         let ending = || Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
         let postgres = self.clone();
-        // Like a command it takes a place, and goes on when nobody waits any more: the database waits for its standby all the same.
+        // Like a command, this holds a write permit and continues if the caller is cancelled, because the
+        // database keeps waiting for its standby.
         let settling = tokio::spawn(async move {
             let _place = postgres.writes.acquire().await.map_err(|_| ending())?;
             let link = postgres.pool.get().await.map_err(|error| Failed::from(error).into_failure())?;
@@ -359,10 +360,7 @@ impl Postgres {
         settling.await.map_err(|_| ending())?
     }
 
-    /// Runs `query` over one snapshot. It may run again, over another, where a connection was lost.
-    ///
-    /// # Errors
-    /// Those of the query and of the database.
+    /// Runs `query` on one snapshot. After a lost connection it may run again on another snapshot.
     pub async fn query<T, Q>(self: &Arc<Self>, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -384,7 +382,7 @@ impl Postgres {
         })
     }
 
-    /// Runs `query` on this thread, which may wait.
+    /// Runs `query` on the current thread, which blocks.
     fn look<T>(&self, query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>) -> Result<T, Failure> {
         let mut attempt = 0;
         loop {
@@ -411,7 +409,7 @@ impl Postgres {
             let moment = Moment::opened_by(link, &self.runtime, opening);
             (query(&moment), moment.into_failed())
         });
-        // Also where the query went on without what it could not read: each of many that are asked for has an answer of its own.
+        // Fail even if the query continued past a failed read, as a batch with one result per item does.
         if let Some(failed) = failed {
             drop(Object::take(link));
             return Err(failed);
@@ -420,7 +418,7 @@ impl Postgres {
             drop(Object::take(link));
             return Err(error.into());
         }
-        // Nobody waits for the end of a look.
+        // End the read transaction in the background, so that the caller does not wait for it.
         self.runtime.spawn(async move {
             if link.batch_execute(end).await.is_err() {
                 drop(Object::take(link));
@@ -429,7 +427,7 @@ impl Postgres {
         Ok(seen)
     }
 
-    /// Whose tree a token opens; `None` where nobody knows the token.
+    /// Returns the token's tenant, or `None` if the token is unknown.
     async fn tenant_of(self: &Arc<Self>, token: TokenHash) -> Result<Option<TenantId>, Failure> {
         let known = self.tenants.lock().get(&token).copied();
         if known.is_some() {
@@ -448,38 +446,38 @@ impl Postgres {
         Ok(tenant)
     }
 
-    /// The newest version of what commands do that this filer knows.
+    /// Returns the highest state-machine version that this filer supports.
     fn known(&self) -> u8 {
         self.known.load(Ordering::Relaxed)
     }
 
-    /// Has it be the filer of a program that knows versions up to `known` of what commands do.
+    /// Makes this filer behave like a release that supports state-machine versions up to `known`.
     pub fn know(&self, known: u8) {
         self.known.store(known, Ordering::Relaxed);
     }
 
-    /// Rows that somebody waits for here.
+    /// Returns the rows that this filer's clients are watching.
     pub fn awaited(&self) -> &Awaited {
         &self.awaited
     }
 
-    /// Leaves no place to queries.
+    /// Takes all read permits, so that queries block.
     #[cfg(test)]
     pub async fn occupy(&self) -> tokio::sync::OwnedSemaphorePermit {
         self.reads.clone().acquire_many_owned(POSTGRES_READS_MAX as u32).await.unwrap()
     }
 
-    /// The term in which this filer does the background's work; `None` while another one does.
+    /// Watches this filer's lease term, which is `None` while it does not hold the lease.
     pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         self.term.subscribe()
     }
 
-    /// How things stand.
+    /// Returns the latest view of the filers and the lease holder.
     pub fn standing(&self) -> Standing {
         self.standing.lock().clone()
     }
 
-    /// This filer among the others.
+    /// Returns this filer's id.
     pub fn member(&self) -> hay_common::ids::MemberId {
         hay_common::ids::MemberId(self.me.unsigned_abs())
     }

@@ -1,4 +1,4 @@
-//! The one look for all who wait for what another filer may write.
+//! Polls the database for other filers' changes, once for all waiting clients.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
@@ -17,8 +17,8 @@ use super::value::Value;
 use crate::limits::POSTGRES_STATEMENT_TIMEOUT;
 
 impl Postgres {
-    /// Looks how the rows are that somebody waits for: one question for each table that they stand in, however many wait. Where that
-    /// fails everybody is woken, and hears why when he asks for himself.
+    /// Reads all watched rows, with one query per table regardless of the number of waiters. If that fails,
+    /// all waiters are woken and get the error from their own reads.
     pub(crate) async fn look_for_news(&self) {
         let keys = self.awaited.keys();
         if keys.is_empty() {
@@ -44,7 +44,7 @@ impl Postgres {
     }
 }
 
-/// The rows of some keys, where there are any.
+/// Returns the rows that exist for `keys`.
 async fn rows(link: &ClientWrapper, keys: &[Key]) -> Result<HashMap<Key, Vec<u8>>, Failed> {
     let mut wanted: BTreeMap<&str, (&Table, Vec<Value>)> = BTreeMap::new();
     for key in keys {

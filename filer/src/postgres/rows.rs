@@ -1,4 +1,4 @@
-//! The rows of one transaction, for the thread that waits for them.
+//! Blocking `Rows` implementation on top of a database transaction.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -21,65 +21,66 @@ use super::statements::{Statement, engine};
 use super::tables::{Table, pieces, table_of};
 use crate::limits::POSTGRES_PAGE_ROWS_MAX;
 
-/// Rows of the first page of a walk: many want no more than one.
+/// Size of a scan's first page. It is small because many scans need only one row.
 const FIRST_PAGE_ROWS: usize = 8;
 
-/// Rows that were read, and keys that have none.
+/// Rows that were read. `None` means that the key is absent.
 pub(super) type Known = HashMap<Key, Option<Vec<u8>>>;
 
-/// For what rows are read.
+/// What the rows are read for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A query.
+    /// A read-only query.
     Query,
-    /// A command that runs beside others. What all of them would touch it is not shown as it is.
+    /// A command that runs concurrently with others. It sees placeholders for rows that all commands would
+    /// contend on.
     Beside,
-    /// A command that runs alone.
+    /// A command that runs exclusively.
     Alone,
 }
 
-/// Runs a statement.
+/// Runs a statement, using the connection's cache of prepared statements.
 pub(super) async fn ask(link: &ClientWrapper, statement: &Statement) -> Result<Vec<SqlRow>, Error> {
     let prepared = link.prepare_cached(&statement.sql).await?;
     link.query_raw(&prepared, &statement.values).await?.try_collect().await
 }
 
-/// The rows as one transaction sees them.
+/// The rows as one transaction sees them, with a cache of those already read.
 pub(super) struct Moment<'m> {
     link: &'m ClientWrapper,
     runtime: &'m Handle,
     purpose: Purpose,
-    /// What begins the transaction: it is sent with the first question, and nobody waits for it.
+    /// The statement that begins the transaction. It is pipelined with the first read to save a round trip.
     opening: Cell<Option<String>>,
     known: RefCell<Known>,
-    /// Keys of `known` that were taken to have no row, and not looked for …
+    /// Keys in `known` that are assumed absent without a lookup.
     assumed: HashSet<Key>,
-    /// … and those of them that were asked for.
+    /// The assumed keys that a command has read.
     asked: RefCell<Vec<Key>>,
-    /// Why a query could not read something. A transaction fails by itself then.
+    /// The error of a failed read, recorded only for queries. A write transaction fails by itself.
     failed: Cell<Option<Failed>>,
 }
 
 impl<'m> Moment<'m> {
-    /// Those of a transaction that has begun, some of which are `known`.
+    /// Creates a view of an open transaction, with the prefetched rows in `known`.
     pub fn begun(link: &'m ClientWrapper, runtime: &'m Handle, purpose: Purpose, known: Known) -> Self {
         let moment = Self::opened_by(link, runtime, String::new());
         moment.opening.take();
         Self { purpose, known: RefCell::new(known), ..moment }
     }
 
-    /// Takes it that these keys have no rows. Whoever writes them finds out.
+    /// Treats `keys` as absent without looking them up. If one exists, inserting it fails.
     pub fn assume_absent(&mut self, keys: Vec<Key>) {
         self.known.get_mut().extend(keys.iter().map(|key| (key.clone(), None)));
         self.assumed.extend(keys);
     }
 
-    /// The keys that were only assumed to have no rows, and on which something rests since the last call of this.
+    /// Returns the assumed-absent keys that were read since the last call.
     pub fn take_assumed(&self) -> Vec<Key> {
         self.asked.take()
     }
 
-    /// Those of a transaction that `opening` begins when it is first needed.
+    /// Creates a view whose transaction is begun by `opening` at the first read.
     pub fn opened_by(link: &'m ClientWrapper, runtime: &'m Handle, opening: String) -> Self {
         Self {
             link,
@@ -93,12 +94,12 @@ impl<'m> Moment<'m> {
         }
     }
 
-    /// What was read.
+    /// Returns the rows that were read.
     pub fn into_known(self) -> Known {
         self.known.into_inner()
     }
 
-    /// What went wrong with a question of a query, if anything did.
+    /// Returns the error if one of the query's reads failed.
     pub fn into_failed(self) -> Option<Failed> {
         self.failed.into_inner()
     }
@@ -106,7 +107,7 @@ impl<'m> Moment<'m> {
     fn wait<T>(&self, asked: impl Future<Output = Result<T, Error>>) -> Result<T, RowsError> {
         let done = match self.opening.take() {
             None => self.runtime.block_on(asked),
-            // In this order they are sent.
+            // The statements are sent in this order.
             Some(opening) => self.runtime.block_on(async {
                 let (begun, asked) = join!(self.link.batch_execute(&opening), asked);
                 begun.and(asked)
@@ -125,7 +126,7 @@ impl<'m> Moment<'m> {
         if is(Family::Counters) {
             return self.counters();
         }
-        // Whether a copy waits in the queue already is found out when it is written.
+        // If the copy is already in the delete queue, the insert fails later.
         if is(Family::DeleteQueue) && self.purpose == Purpose::Beside {
             return Ok(None);
         }
@@ -140,7 +141,8 @@ impl<'m> Moment<'m> {
         found.first().map(|row| table.read_value(row, 0)).transpose()
     }
 
-    /// Whoever looks for what a tenant has of a content looks for its copy next.
+    /// Reads a tenant's ownership row and prefetches the content's copies, which the caller usually reads
+    /// next.
     fn with_copies(
         &self,
         own: &[u8],
@@ -188,7 +190,8 @@ impl<'m> Moment<'m> {
         page.iter().map(|row| table.read(row)).collect()
     }
 
-    /// Shows the rows of a range that lies in one table, from where `left` begins, and moves that on. Says whether to go on.
+    /// Visits the rows of one table's part of the range `left`, shrinking `left` as it goes. Returns false if
+    /// the visitor stopped the scan.
     fn walk_table(
         &self,
         (table, piece): (&Table, &Range<Key>),
@@ -207,7 +210,7 @@ impl<'m> Moment<'m> {
             let mut seeks = false;
             for (key, value) in page {
                 if !left.contains(&key) {
-                    // Passed over by a seek.
+                    // Skipped by a seek.
                     continue;
                 }
                 let step = visit(&key, &value)?;
@@ -223,13 +226,13 @@ impl<'m> Moment<'m> {
             if is_last {
                 return Ok(true);
             }
-            // Who passes over much wants few of the rows.
+            // A scan that seeks would discard most of a large page.
             rows_max = if seeks { FIRST_PAGE_ROWS } else { (rows_max * 4).min(POSTGRES_PAGE_ROWS_MAX) };
         }
     }
 }
 
-/// The first key after `key`.
+/// Returns the smallest key greater than `key`.
 fn after(mut key: Key) -> Key {
     key.push(0);
     key
@@ -255,7 +258,8 @@ impl Rows for Moment<'_> {
             let statements: Vec<Statement> = some.iter().map(|key| table(key).one(key, false)).collect();
             let texts: BTreeSet<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
             let answers = self.wait(async {
-                // Else each of them would find it missing, and prepare it.
+                // Prepare first. Otherwise every concurrent statement would miss the cache and prepare its
+                // own copy.
                 for text in texts {
                     self.link.prepare_cached(text).await?;
                 }

@@ -1,7 +1,8 @@
-//! The index of contents that tenants have in common, and the way to it: deploy, fill, write, read.
+//! The optional index of contents that tenants share, and the steps that enable it: deploy, fill, write and
+//! read.
 //!
-//! Tenants share a content when the merger has joined their copies (docs/design/garbage-collection.md). Each step is a command of its own and may be repeated;
-//! filers go on working meanwhile, and follow without a restart.
+//! Tenants share a content once deduplication has merged their copies (docs/design/garbage-collection.md).
+//! Each step is a separate, repeatable command. Filers keep running meanwhile and need no restart.
 
 use deadpool_postgres::ClientWrapper;
 use hay_common::ids::{ClusterId, ContentHash, TenantId};
@@ -12,19 +13,21 @@ use super::turn::lock_to_write;
 use super::value::Value;
 use super::{Address, OpenError, migrations};
 
-/// Copies that are looked at in one step.
+/// Copies processed per page of the fill.
 const COPIES_AT_ONCE: u64 = 10_000;
 
-/// The copies behind one. That comes as values: joined with where it is noted, all copies before it would be read each time.
+/// Selects the copies after a cursor. The cursor is passed as parameters, because a join with the progress
+/// row would reread all earlier copies each time.
 pub(super) const NEXT_COPIES: &str = "SELECT content_hash, copy_id FROM content_copies WHERE (content_hash, copy_id) > ($1, $2) \
      ORDER BY content_hash, copy_id LIMIT $3";
 
-/// Tenants of some copies, where they are several: `{copies}` names the copies. The first is said to own the content.
+/// Selects the tenants of each copy in `{copies}` that has more than one. The first tenant is listed as the
+/// owner.
 const COMMON: &str = "SELECT encode(content_hash, 'hex') AS hash, array_agg(copy_holders.tenant_id ORDER BY copy_holders.tenant_id) AS tenants \
      FROM {copies} AS looked JOIN copy_holders ON copy_holders.copy_id = looked.copy_id \
      GROUP BY content_hash, looked.copy_id HAVING count(*) > 1";
 
-/// Brings what `{common}` gives into the index.
+/// Writes the result of `{common}` to the index.
 const NOTE: &str = "WITH common AS ({common}), \
      old AS (DELETE FROM shared_content_index AS old USING common \
              WHERE old.content_hash = common.hash AND old.share_type IS NULL AND old.owner_tenant_id <> common.tenants[1]) \
@@ -32,8 +35,8 @@ const NOTE: &str = "WITH common AS ({common}), \
      SELECT DISTINCT ON (hash) hash, tenants[1], tenants[2:] FROM common ORDER BY hash, cardinality(tenants) DESC \
      ON CONFLICT (content_hash, owner_tenant_id) DO UPDATE SET shared_with_tenants = excluded.shared_with_tenants";
 
-/// What a tenant has in common with others, by the index. It is found by the tenant, by the GIN index and by that of the owners, and put in
-/// order then.
+/// Lists a tenant's shared contents from the index. The rows are first found by tenant, through the GIN index
+/// and the owner index, and sorted afterwards.
 pub(super) const INDEXED: &str = "WITH found AS MATERIALIZED ( \
          SELECT content_hash, cardinality(shared_with_tenants)::bigint AS others FROM shared_content_index \
          WHERE shared_with_tenants @> ARRAY[$1]::uuid[] \
@@ -41,7 +44,7 @@ pub(super) const INDEXED: &str = "WITH found AS MATERIALIZED ( \
          WHERE owner_tenant_id = $1) \
      SELECT content_hash, max(others) FROM found WHERE content_hash > $2 \
      GROUP BY content_hash ORDER BY content_hash LIMIT $3";
-/// The same, by the holders of all copies.
+/// Lists a tenant's shared contents from `copy_holders`, without the index.
 const HELD: &str = "SELECT encode(mine.content_hash, 'hex'), count(*) FROM content_references AS mine \
      JOIN copy_holders ON copy_holders.copy_id = mine.copy_id AND copy_holders.tenant_id <> mine.tenant_id \
      WHERE mine.tenant_id = $1 AND mine.content_hash > decode($2, 'hex') \
@@ -51,7 +54,7 @@ fn note(copies: &str) -> String {
     NOTE.replace("{common}", &COMMON.replace("{copies}", copies))
 }
 
-/// After copies of some contents were joined: notes who has them in common, if that is written by now.
+/// Updates the index after copies of `hashes` were merged, if writing to it is enabled.
 pub(super) async fn joined(
     link: &ClientWrapper,
     hashes: &[ContentHash],
@@ -69,26 +72,26 @@ pub(super) async fn joined(
     Ok(())
 }
 
-/// How far the way to the index is gone.
+/// The completed steps of enabling the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Steps {
-    /// The index is there.
+    /// The index exists.
     pub deployed: bool,
-    /// It holds what was there before.
+    /// The index covers the existing copies.
     pub filled: bool,
-    /// Filers write what comes.
+    /// Filers add new merges to the index.
     pub written: bool,
-    /// Questions are answered from it.
+    /// Queries use the index.
     pub read: bool,
 }
 
-/// Why a step can't be taken.
+/// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    /// The database.
+    /// A database error.
     #[error(transparent)]
     Database(#[from] OpenError),
-    /// One that comes before it is missing.
+    /// An earlier step has not been completed.
     #[error("{0} first")]
     Before(&'static str),
 }
@@ -99,16 +102,13 @@ impl From<tokio_postgres::Error> for StepError {
     }
 }
 
-/// The index, for whoever operates it.
+/// An operator's handle on the shared-content index.
 pub struct SharedContent {
     link: ClientWrapper,
 }
 
 impl SharedContent {
-    /// That of a cluster's database. Within a tokio runtime.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Connects to a cluster's database. Requires a Tokio runtime.
     pub async fn at(database: &Address, cluster: ClusterId) -> Result<Self, OpenError> {
         let link = database.connect().await?;
         let is_distributed = migrations::is_distributed(&link).await?;
@@ -116,10 +116,7 @@ impl SharedContent {
         Ok(Self { link })
     }
 
-    /// How far it is.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Returns the completed steps.
     pub async fn steps(&self) -> Result<Steps, StepError> {
         let there =
             self.link.query_one("SELECT to_regclass('shared_content_steps') IS NOT NULL", &[]).await?;
@@ -131,18 +128,16 @@ impl SharedContent {
         Ok(Steps { deployed: true, filled: row.try_get(0)?, written: row.try_get(1)?, read: row.try_get(2)? })
     }
 
-    /// Makes the index, empty.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Creates the empty index.
     pub async fn deploy(&self) -> Result<(), StepError> {
         Ok(self.link.batch_execute(include_str!("migrations/shared_content.sql")).await?)
     }
 
-    /// Fills it with what is there already, some copies at a time, and tells `progress` how many. Goes on where it was cut off.
+    /// Fills the index from the existing copies, page by page, and calls `progress` with the size of each
+    /// page. An interrupted fill resumes.
     ///
     /// # Errors
-    /// Where it is not deployed; those of the database.
+    /// Fails if the index is not deployed.
     pub async fn fill(&self, progress: &mut dyn FnMut(u64)) -> Result<(), StepError> {
         if !self.steps().await?.deployed {
             return Err(StepError::Before("deploy the index"));
@@ -164,7 +159,8 @@ impl SharedContent {
                 Statement { sql: note(copies), values: from.iter().chain(&to).cloned().collect() },
                 Statement { sql: filled.to_owned(), values: to.to_vec() },
             ];
-            // Before it reads anything: else it could write what it has read over what the merger has noted since.
+            // Lock before reading. Otherwise stale results could overwrite what the deduplication job has
+            // written since.
             let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", lock_to_write());
             self.link.batch_execute(&begin).await?;
             for step in &steps {
@@ -176,10 +172,10 @@ impl SharedContent {
         Ok(self.link.batch_execute("UPDATE shared_content_steps SET is_filled = true").await?)
     }
 
-    /// Has filers write to it what comes, then fills it once more: with what came since the first time.
+    /// Makes filers write to the index, then fills it again to cover merges since the first fill.
     ///
     /// # Errors
-    /// Where it was not filled; those of the database.
+    /// Fails if the index has not been filled.
     pub async fn write(&self, progress: &mut dyn FnMut(u64)) -> Result<(), StepError> {
         let steps = self.steps().await?;
         if !steps.filled && !steps.written {
@@ -193,10 +189,10 @@ impl SharedContent {
         self.fill(progress).await
     }
 
-    /// Has questions answered from it.
+    /// Makes queries use the index.
     ///
     /// # Errors
-    /// Where it may lack something; those of the database.
+    /// Fails unless the write step is complete, because the index could lack rows.
     pub async fn read(&self) -> Result<(), StepError> {
         let steps = self.steps().await?;
         if !steps.written || !steps.filled {
@@ -205,11 +201,8 @@ impl SharedContent {
         Ok(self.link.batch_execute("UPDATE shared_content_steps SET is_read = true").await?)
     }
 
-    /// Contents that a tenant has in common with others, after `after`, and how many others: from the index once it is read, else from the
-    /// holders of all copies.
-    ///
-    /// # Errors
-    /// Those of the database.
+    /// Lists the contents after `after` that a tenant shares, each with the number of other tenants. Uses the
+    /// index if reading is enabled, and `copy_holders` otherwise.
     pub async fn of(
         &self,
         tenant: TenantId,

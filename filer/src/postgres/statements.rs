@@ -1,4 +1,5 @@
-//! Statements over the tables. Their texts are made of names that stand in [`super::tables`]; every value is bound.
+//! Builds SQL statements. Their text contains only names from [`super::tables`], and every value is a bound
+//! parameter.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -12,11 +13,11 @@ use uuid::Uuid;
 use super::tables::{Column, Kind, Table};
 use super::value::Value;
 
-/// Beside a session's row: the last answer that was given in it. See [`latest`].
+/// Joins a session's row with its newest stored reply. See [`latest`].
 const LATEST: &str = " LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = sessions.session_id \
                       ORDER BY sequence DESC LIMIT 1) AS latest ON true";
 
-/// A statement with its values.
+/// A statement with its bound parameters.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Statement {
     pub sql: String,
@@ -33,7 +34,7 @@ impl Statement {
     }
 }
 
-/// `bytes` as a column holds them, filled up with zeros where there are fewer.
+/// Converts key bytes to a column value, zero-padding them to the column's width.
 fn value(kind: Kind, bytes: &[u8]) -> Value {
     let mut bytes = bytes.to_vec();
     if let Some(width) = kind.width() {
@@ -45,8 +46,8 @@ fn value(kind: Kind, bytes: &[u8]) -> Value {
     }
 }
 
-/// A session's row. How far its commands have come stands with their answers alone: a row that every command of a gateway changes
-/// would have them wait for each other.
+/// Updates a session's progress from its newest stored reply. Progress is not written to the session row,
+/// because all commands of a gateway would then contend on that row.
 pub(super) fn latest(mut session: SessionRow, answer: Option<(&[u8], i64)>) -> SessionRow {
     if let Some((sequence, at_ms)) = answer
         && let Ok(sequence) = sequence.try_into().map(u64::from_be_bytes)
@@ -66,13 +67,13 @@ impl Table {
         std::iter::once(&self.front).chain(&self.rest)
     }
 
-    /// The columns of its key, each with something after it.
+    /// Returns the key column names, each followed by `after`.
     fn key_names(&self, after: &str) -> String {
         self.columns().map(|column| format!("{}{after}", column.name)).collect::<Vec<_>>().join(", ")
     }
 
-    /// The values of a key's columns, and how `key` compares with the key that has just them: a bound may have fewer bytes than the keys
-    /// of rows, or more.
+    /// Splits `key` into column values. Also returns how `key` compares with the row key that has exactly
+    /// those values, since a range bound can be shorter or longer than a row key.
     pub fn place(&self, key: &[u8]) -> (Vec<Value>, Ordering) {
         let Some(width) = self.front.kind.width() else {
             return (vec![value(self.front.kind, key)], Ordering::Equal);
@@ -90,7 +91,7 @@ impl Table {
         (place, compared)
     }
 
-    /// The row of one key. `as_it_stands`: a session's without its last answer.
+    /// Selects the row of one key. With `as_it_stands`, a session's row is not joined with its newest reply.
     pub fn one(&self, key: &[u8], as_it_stands: bool) -> Statement {
         let mut one = Statement::default();
         let (place, _) = self.place(key);
@@ -102,13 +103,13 @@ impl Table {
         one
     }
 
-    /// The rows of many keys, which come as a list: of a table whose keys have one column.
+    /// Selects the rows for an array of keys. The table's key must be a single column.
     pub fn some(&self) -> String {
         let (names, value, Column { name, kind }) = (self.key_names(""), self.value_from(), self.front);
         format!("SELECT {names}, {value} WHERE {name} = ANY($1::{}[])", kind.sql())
     }
 
-    /// The value, and from where.
+    /// Returns the value columns and the `FROM` clause.
     fn value_from(&self) -> String {
         match self.family {
             Some(Family::Session) => format!("value, latest.sequence, latest.at_ms FROM sessions{LATEST}"),
@@ -116,7 +117,7 @@ impl Table {
         }
     }
 
-    /// The next rows of a range, which lies in this table.
+    /// Selects the next page of `range`, which must lie in this table.
     pub fn page(&self, range: &Range<Key>, order: Order, rows_max: usize) -> Statement {
         let mut page = Statement::default();
         let wanted = self.within(range, &mut page);
@@ -127,11 +128,11 @@ impl Table {
         page
     }
 
-    /// The condition that a key is in `range`. Where all of these have one front it is named by itself: then the database looks into one
-    /// partition.
+    /// Returns the SQL condition for keys in `range`. If they all share the first key column, it is tested
+    /// for equality, so that the database scans only one partition.
     fn within(&self, range: &Range<Key>, statement: &mut Statement) -> String {
         let ((from, from_is), (to, to_is)) = (self.place(&range.start), self.place(&range.end));
-        // A bound that goes on behind a place has passed it.
+        // A bound that is longer than a row key sorts after that row.
         let after = if from_is == Ordering::Greater { ">" } else { ">=" };
         let before = if to_is == Ordering::Greater { "<=" } else { "<" };
         let front_of = |key: &Key| Some(key.get(..1 + self.front.kind.width()?)?.to_vec());
@@ -148,13 +149,13 @@ impl Table {
         let names = self.key_names("");
         let start = format!("({names}) {after} ({})", statement.bind(from));
         match self.family {
-            // The range goes on in the next table.
+            // The range continues in the next table.
             Some(family) if range.end.first() != Some(&(family as u8)) => start,
             _ => format!("{start} AND ({names}) {before} ({})", statement.bind(to)),
         }
     }
 
-    /// The key and the value of a row of [`Table::page`].
+    /// Decodes the key and value of a result row of [`Table::page`].
     pub fn read(&self, row: &SqlRow) -> Result<(Key, Vec<u8>), RowsError> {
         let mut key: Key = self.family.map(|family| family as u8).into_iter().collect();
         for (at, column) in self.columns().enumerate() {
@@ -167,7 +168,7 @@ impl Table {
         Ok((key, self.read_value(row, self.columns().count())?))
     }
 
-    /// The value, which stands at a column of its own.
+    /// Decodes the value, which starts at column `at`.
     pub fn read_value(&self, row: &SqlRow, at: usize) -> Result<Vec<u8>, RowsError> {
         let value: &[u8] = row.try_get(at).map_err(engine)?;
         if self.family != Some(Family::Session) || row.len() == at + 1 {
@@ -178,7 +179,8 @@ impl Table {
         Ok(latest(SessionRow::decode(value)?, sequence.zip(at_ms)).encode())
     }
 
-    /// Writes rows, of which each column comes as a list. `replace`: what is there may be written over; else it is an error.
+    /// Returns an insert that takes one array per column. With `replace`, existing rows are overwritten;
+    /// otherwise they cause an error.
     pub fn write(&self, replace: bool) -> String {
         let key = self.columns().map(|column| (column.name, column.kind.sql()));
         let columns: Vec<_> = key.chain([("value", "bytea")]).chain(self.told.iter().copied()).collect();
@@ -200,7 +202,7 @@ impl Table {
         sql
     }
 
-    /// Removes rows, of which each column of the key comes as a list.
+    /// Returns a delete that takes one array per key column.
     pub fn remove(&self) -> String {
         let lists =
             self.columns().enumerate().map(|(n, column)| format!("${}::{}[]", n + 1, column.kind.sql()));

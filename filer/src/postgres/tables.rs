@@ -1,8 +1,8 @@
-//! Which rows stand in which table, and how a key is told by columns. The tables themselves are made by `migrations/`.
+//! Maps row families to tables, and keys to columns. The tables are created by `migrations/`.
 //!
-//! Every table has the columns of its key, then `value`: the row as all engines hold it. What else stands there is in `value`, too,
-//! and is for those who ask in SQL. Keys sort in SQL as they do as bytes: ids and byte strings are compared so, and nothing else is
-//! part of a key.
+//! Every table has its key columns, then `value`, which holds the row in the same encoding as on all engines.
+//! Any further columns repeat parts of `value` for ad hoc SQL queries. Keys sort in SQL as they do bytewise,
+//! because key columns are only UUIDs and byte strings.
 
 use std::ops::Range;
 
@@ -15,21 +15,19 @@ use hay_namespace::schema::values::{
 
 use super::value::Value;
 
-/// What a column of a key holds.
+/// The part of a key that a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The whole key, with the byte of its family.
+    /// The entire key, including its family byte.
     Key,
-    /// An id.
     Id,
-    /// A hash.
     Hash,
-    /// All that is left of the key.
+    /// The remainder of the key.
     Rest,
 }
 
 impl Kind {
-    /// Its bytes in a key, where they are always as many.
+    /// Returns the column's length in the key, if it is fixed.
     pub fn width(self) -> Option<usize> {
         match self {
             Self::Id => Some(keys::ID_BYTES),
@@ -38,31 +36,31 @@ impl Kind {
         }
     }
 
-    /// Its type.
+    /// Returns the SQL type.
     pub fn sql(self) -> &'static str {
         if self == Self::Id { "uuid" } else { "bytea" }
     }
 }
 
-/// A column of a key.
+/// A key column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Column {
     pub name: &'static str,
     pub kind: Kind,
 }
 
-/// What is told of a value: from the value, and the log time at which it is written.
+/// Derives the informational columns from a row's value and the log time of the write.
 type Tell = fn(&[u8], u64) -> Result<Vec<Value>, DecodeRowError>;
 
-/// A table of rows.
+/// The description of a table.
 pub(super) struct Table {
     pub name: &'static str,
-    /// The one family that it holds; `None` where whole keys of any stand.
+    /// The one row family in the table, or `None` if it holds entire keys of several families.
     pub family: Option<Family>,
-    /// The front of the key. Where there is a tenant's, the table is partitioned by it.
+    /// The first key column. Large per-tenant tables are partitioned by it.
     pub front: Column,
     pub rest: Option<Column>,
-    /// Columns that say what is in the value: name and type.
+    /// Names and types of the informational columns, which are derived from the value.
     pub told: &'static [(&'static str, &'static str)],
     pub tell: Tell,
 }
@@ -81,14 +79,14 @@ const fn of_whole_keys(name: &'static str) -> Table {
     Table { family: None, ..plain(name, Family::Format, column("key", Kind::Key), None) }
 }
 
-/// What has no table of its own. Most commands read here and write nothing.
+/// Families without a table of their own. Most commands only read here.
 static METADATA: Table = of_whole_keys("metadata");
-/// What waits for its time. Most commands write here and read nothing. In one table with what they read they would conflict: the
-/// database takes what stands side by side in an index for one.
+/// Queues of deferred work. Most commands only write here. Sharing a table with the rows that they read would
+/// cause false conflicts, because PostgreSQL tracks reads by index page.
 static QUEUES: Table = of_whole_keys("queues");
 
 static OWN_TABLES: [Table; 16] = [
-    // In columns of their own: see [`super::counters`].
+    // Each counter has its own column. See [`super::counters`].
     plain("counters", Family::Counters, column("key", Kind::Key), None),
     Table {
         told: &[("name", "text")],
@@ -187,19 +185,20 @@ fn tell_copy(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     Ok(vec![volume, Value::Number(copy.stored_bytes.into()), Value::Text(state.to_owned())])
 }
 
-/// The names of all tables that hold rows.
+/// Returns the names of all tables that hold rows.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     OWN_TABLES.iter().chain([&METADATA, &QUEUES]).map(|table| table.name)
 }
 
-/// Where the rows of a family stand. Those of families that have no table of their own have a place, too.
+/// Returns the table for a row family. Families without a table of their own use one of the two shared
+/// tables.
 pub(super) fn table_of(family: u8) -> &'static Table {
     let own = OWN_TABLES.iter().find(|table| table.family.is_some_and(|own| own as u8 == family));
     let waits = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83);
     own.unwrap_or(if waits { &QUEUES } else { &METADATA })
 }
 
-/// A range of keys, one table after the other.
+/// Splits a key range into one piece per table, in key order.
 pub(super) fn pieces(range: &Range<Key>) -> Vec<(&'static Table, Range<Key>)> {
     let mut pieces: Vec<(&'static Table, Range<Key>)> = Vec::new();
     let (Some(first), Some(last)) = (range.start.first(), range.end.first()) else { return pieces };

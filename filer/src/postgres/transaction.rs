@@ -1,4 +1,4 @@
-//! Commands as transactions: the namespace applies them to rows that are read in one, and what it changed is written before that ends.
+//! Runs commands as a transaction: reads rows, applies the state machine, writes the changes and commits.
 
 use std::collections::HashMap;
 
@@ -27,34 +27,35 @@ use super::tables::table_of;
 use super::turn::{Turn, UNLOCK};
 use super::value::Value;
 
-/// Asks which answers were given in sessions, and which was the last.
+/// Selects each command's stored reply, if any, and the newest reply of its session.
 const ANSWERED: &str = "SELECT asked.session_id, asked.sequence, said.value, latest.sequence, latest.at_ms \
      FROM unnest($1::uuid[], $2::bytea[]) AS asked (session_id, sequence) \
      LEFT JOIN answers AS said ON said.session_id = asked.session_id AND said.sequence = asked.sequence \
      LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = asked.session_id \
                         ORDER BY sequence DESC LIMIT 1) AS latest ON true";
 
-/// Locks a row that nobody changes, which is written to the database's log.
+/// Locks a row that is never changed, which writes a WAL record and so makes the commit wait for durability.
 ///
-/// A command that changes nothing is answered from what others committed: one that is sent twice from its own first time. Where a standby has
-/// to confirm, the first may have lost its connection while it waited for that, and everybody sees it all the same. A transaction that
-/// has written nothing would not wait; this one does, and for all that was written before it.
+/// A command that changes nothing gets its reply from what others committed, such as a duplicate from its
+/// first attempt. That attempt may have lost its connection while waiting for a synchronous standby, and is
+/// then visible but not yet replicated. A transaction without writes would not wait for the standby. With
+/// this statement it waits for all earlier writes.
 pub(super) const AS_DURABLE: &str = "SELECT 1 FROM cluster FOR KEY SHARE";
 
-/// Begins what nobody needs after a crash, and nobody waits for the disk for.
+/// Begins a transaction that may be lost in a crash, so its commit does not wait for the disk.
 const IN_PASSING: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off";
 
-/// A command and in whose tree it works, as far as that is known.
+/// A command and the tenant whose tree it addresses, if known.
 #[derive(Debug, Clone)]
 pub(super) struct Asked {
     pub proposal: Proposal,
     pub tenant: Option<TenantId>,
 }
 
-/// How transactions run on this database.
+/// Selects the isolation level for this database.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Isolation {
-    /// Whether the database spreads tables over nodes that have no snapshot in common.
+    /// True if the database distributes tables over nodes that have no common snapshot.
     pub is_distributed: bool,
 }
 
@@ -62,37 +63,37 @@ impl Isolation {
     fn begin(self) -> &'static str {
         match self.is_distributed {
             false => "BEGIN ISOLATION LEVEL SERIALIZABLE",
-            // All transactions run alone there, and each statement sees what was done before.
+            // All transactions are exclusive there, and each statement sees all earlier commits.
             true => "BEGIN ISOLATION LEVEL READ COMMITTED",
         }
     }
 }
 
-/// For each command what it gave, or that its rows can't be read.
+/// One reply per command, or an error if its rows could not be read.
 pub(super) type Replies = Vec<Result<Reply, Failure>>;
 
-/// One transaction.
+/// The context of one transaction attempt.
 pub(super) struct Transaction<'t> {
     pub link: &'t ClientWrapper,
     pub runtime: &'t Handle,
     pub isolation: Isolation,
     pub turn: Turn,
-    /// Has it fail when another filer does the background's work.
+    /// If set, the transaction fails unless this filer still holds the lease.
     pub fence: Option<Fence>,
-    /// The newest version of what commands do that is known.
+    /// The highest state-machine version that this filer supports.
     pub known: u8,
 }
 
 impl Transaction<'_> {
-    /// Applies commands, one after the other. Blocks.
+    /// Applies the commands in order, blocking the thread.
     ///
     /// # Errors
-    /// Nothing was done then, unless the database is gone.
+    /// After an error nothing was applied, except that after `Failed::Gone` the outcome is unknown.
     pub fn run(&self, asked: &[Asked]) -> Result<Replies, Failed> {
         let done = self.attempt(asked);
         if done.is_err() {
             let back = self.runtime.block_on(self.link.batch_execute(&format!("ROLLBACK; {UNLOCK}")));
-            // What is still open on the connection nobody knows.
+            // If the rollback fails, the connection's state is unknown.
             back.map_err(|error| Failed::Gone(told(&error)))?;
         }
         done
@@ -109,14 +110,15 @@ impl Transaction<'_> {
         for Asked { proposal, .. } in asked {
             moment.take_assumed();
             replies.push(match apply(&mut batch, proposal) {
-                // What is refused may write nothing of it, and then nobody finds out whether what was assumed is so.
+                // A rejected command may not write the keys that it assumed absent, so no insert would verify
+                // the assumption.
                 Ok(Reply::Client(Err(failure)))
                     if moment.take_assumed().iter().any(|assumed| !batch.sets(assumed)) =>
                 {
                     return Err(Failed::Known(failure.message));
                 }
                 Ok(reply) => Ok(reply),
-                // The others can't be read either.
+                // After a database error, the other commands cannot read either.
                 Err(error @ RowsError::Engine(_)) => return Err(error.into()),
                 Err(error) => {
                     tracing::error!(%error, "the metadata can't be read");
@@ -131,7 +133,7 @@ impl Transaction<'_> {
         });
         let mut joined: Vec<ContentHash> = joined.collect();
         if asked.iter().any(|asked| is_import(&asked.proposal)) {
-            // Whoever imports has the contents in common with the owner.
+            // The importer now shares these contents with the owner.
             let owned = changes.range(keys::all(Family::Own)).filter(|(_, row)| row.is_some());
             joined.extend(owned.filter_map(|(key, _)| ContentHash::from_slice(key.get(1 + ID_BYTES..)?)));
         }
@@ -139,8 +141,9 @@ impl Transaction<'_> {
         Ok(replies)
     }
 
-    /// Copies that commands bring, which are taken to be new: each has a random id. To look for them would read the index where others
-    /// write theirs, and conflict. One that its tenant uses already was brought before.
+    /// Returns the keys of the commands' new copies, which are assumed absent because their ids are random. A
+    /// lookup would read index pages that others insert into, and cause conflicts. A copy that its tenant
+    /// already uses is not new.
     fn new_copies(&self, asked: &[Asked], known: &Known) -> Result<Vec<Key>, RowsError> {
         let mut new = Vec::new();
         if self.turn == Turn::Alone {
@@ -159,7 +162,8 @@ impl Transaction<'_> {
         Ok(new)
     }
 
-    /// Takes the locks, begins and reads ahead: all of it is sent at once, and done in this order.
+    /// Takes the locks, begins the transaction and prefetches rows. The statements are pipelined and run in
+    /// this order.
     async fn begin(&self, asked: &[Asked]) -> Result<Known, Failed> {
         let wanted = wanted(asked.iter().map(|asked| (&asked.proposal, asked.tenant)));
         let lock = self.turn.lock();
@@ -197,11 +201,12 @@ impl Transaction<'_> {
         Ok(known)
     }
 
-    /// The sessions of commands that run beside others, and what was answered in them.
+    /// Reads the sessions and stored replies of concurrent commands, before the transaction begins.
     ///
-    /// They are not read within the transaction: every command of a gateway writes an answer where the last one stands, and all would
-    /// conflict. The locks make it come to the same. Sessions begin and end alone. A command that is sent twice waits for itself in its
-    /// lane, and finds the answer; and of two commands under one number the second can't write its own.
+    /// Every command of a gateway inserts a reply next to the previous one, so reading them inside the
+    /// transaction would make all commands conflict. The locks give the same guarantee. Sessions are opened
+    /// and closed exclusively. A duplicate command waits in the same lane as the original and finds its
+    /// reply. If two different commands have the same sequence number, the second fails to insert its reply.
     async fn answered(&self, asked: &[Asked]) -> Result<Known, Failed> {
         let mut known = Known::new();
         if self.turn == Turn::Alone {
@@ -243,7 +248,8 @@ impl Transaction<'_> {
         Ok(known)
     }
 
-    /// Writes what changed, and only then ends the transaction. `joined`: contents of which copies were joined.
+    /// Writes the changes and then commits. `joined` lists contents that became shared through a merge or an
+    /// import.
     async fn commit(
         &self,
         mut changes: Changes,
@@ -261,18 +267,20 @@ impl Transaction<'_> {
         self.end(old).await
     }
 
-    /// Ends the transaction, removes `old` answers and gives the locks back.
+    /// Commits, deletes the `old` stored replies and releases the locks.
     ///
-    /// Those are what leaves a session's window. Transactions that overlap find the same last answer there, and so the same old ones: if they removed
-    /// them themselves, only the first would come through. Nobody looks for them once the new answer is there, but not before, and whoever ends the
-    /// session is alone: so they go in between. What a crash leaves of them goes with the session.
+    /// Those replies have left their session's window. Overlapping transactions see the same newest reply and
+    /// thus the same old ones, so deleting them inside the transaction would abort all but the first. They
+    /// are needed until the new reply is committed, and closing a session takes the exclusive lock, so they
+    /// are deleted between the commit and the unlock. Any that a crash leaves behind are deleted with the
+    /// session.
     async fn end(&self, old: Option<Write>) -> Result<(), Failed> {
         let Some(old) = old else {
             let (committed, unlocked) =
                 join!(self.link.batch_execute("COMMIT"), self.link.batch_execute(UNLOCK));
             return Ok(committed.and(unlocked)?);
         };
-        // Before, so that what is sent at once is done in its order.
+        // Prepare first, so that the pipelined statements below run in order.
         let remove = self.link.prepare_cached(&old.sql).await?;
         self.link.batch_execute("COMMIT").await?;
         let unlock = format!("COMMIT; {UNLOCK}");
@@ -296,7 +304,7 @@ fn is_import(proposal: &Proposal) -> bool {
     matches!(change, Some(SharingChange::Import(_) | SharingChange::GoOn { .. }))
 }
 
-/// Writes what changed, each table by one statement, and all of them at once.
+/// Writes the changes with pipelined statements, batched by table.
 pub(super) async fn write(
     link: &ClientWrapper,
     changes: &Changes,

@@ -1,42 +1,43 @@
-//! Who runs beside whom.
+//! Advisory locks that determine which transactions run concurrently.
 //!
-//! Every transaction first takes locks, in this order, and only then looks at rows:
+//! Before it reads any rows, every transaction takes these locks in order:
 //!
-//! 1. that of the metadata: shared by commands of tenants, alone by all others. Whoever becomes a holder of a copy shares it, and whoever
-//!    condemns copies is alone.
-//! 2. that of its lane: commands of one tenant stand in one lane, in whichever filer they come, and wait there for each other instead of
-//!    failing each other.
+//! 1. The global lock, shared for tenant commands and exclusive for all others. Adding a reference to a copy
+//!    thus never overlaps with marking copies for deletion.
 //!
-//! That the outcome is right is for the most part not their doing, but that of the isolation (docs/design/postgresql.md): they spare the database work
-//! that it would undo. Only what is known of sessions rests on them.
+//! 2. The lock of its lane. A tenant's commands use the same lane on every filer, so they queue instead of
+//!    aborting each other.
+//!
+//! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
+//! wasted work. Only the handling of sessions depends on them.
 
 use hay_common::ids::TenantId;
 
-/// Lanes that commands of tenants stand in.
+/// Number of lanes for tenant commands.
 pub(super) const LANES: u8 = 16;
 
-/// The metadata's lock. Numbers of its kind are PostgreSQL's advisory locks, which each database has for itself.
+/// Key of the global advisory lock. Advisory locks are scoped to one database.
 const ALL: i64 = 0x6861_7973_746f_7265;
-/// Stands in front of a lane's number.
+/// First half of a lane's lock key. The second half is the lane number.
 const LANE: i32 = 0x6861_7973;
 
-/// Beside whom a transaction runs.
+/// The concurrency mode of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// Beside those of other lanes.
+    /// Concurrent with transactions of other lanes.
     Lane(u8),
-    /// Beside none.
+    /// Exclusive.
     Alone,
 }
 
 impl Turn {
-    /// That of a tenant's commands.
+    /// Returns the lane for a tenant's commands.
     pub fn of(tenant: TenantId) -> Self {
         let [.., last] = *tenant.as_bytes();
         Self::Lane(last % LANES)
     }
 
-    /// Takes the locks.
+    /// Returns the SQL that takes the locks.
     pub fn lock(self) -> String {
         match self {
             Self::Lane(lane) => {
@@ -46,7 +47,7 @@ impl Turn {
         }
     }
 
-    /// The row of the counters that it writes.
+    /// Returns the counter stripe that the transaction writes.
     pub fn stripe(self) -> i64 {
         match self {
             Self::Lane(lane) => 1 + i64::from(lane),
@@ -55,15 +56,16 @@ impl Turn {
     }
 }
 
-/// For readers where a database has no common snapshot: they wait for who writes.
+/// Returns the SQL that makes a reader wait for writers, for databases without a common snapshot.
 pub(super) fn lock_to_look() -> String {
     format!("SELECT pg_advisory_lock_shared({ALL})")
 }
 
-/// For whoever writes beside the commands of tenants what commands write that run alone. The end of his transaction gives the lock back.
+/// Returns the SQL that blocks exclusive commands but not tenant commands, for a writer of rows that
+/// exclusive commands also write. The lock is released when the transaction ends.
 pub(super) fn lock_to_write() -> String {
     format!("SELECT pg_advisory_xact_lock_shared({ALL})")
 }
 
-/// Gives all locks of the session back.
+/// Releases all advisory locks of the connection.
 pub(super) const UNLOCK: &str = "SELECT pg_advisory_unlock_all()";

@@ -1,4 +1,4 @@
-//! Values as they are bound to statements. Nothing that comes from a caller ever stands in a statement's text.
+//! Bound statement parameters. Caller-supplied data never appears in SQL text.
 
 use std::error::Error;
 
@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use uuid::Uuid;
 
-/// One value of a row.
+/// One column value.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
     /// `uuid`
@@ -24,7 +24,7 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// A count or a time. None comes near the end of what fits.
+    /// Converts a count or a timestamp. Saturates at `i64::MAX`, which real values do not approach.
     pub fn number(number: u64) -> Self {
         Self::Number(i64::try_from(number).unwrap_or(i64::MAX))
     }

@@ -1,4 +1,4 @@
-//! Whether who stores something may count on what other tenants have: see [`hay_namespace::across`].
+//! Deduplication across tenants during uploads. See [`hay_namespace::across`].
 
 use hay_common::error::Failure;
 use hay_namespace::across::{SINCE, are_there, counts_on_others};
@@ -9,7 +9,7 @@ use super::core::Core;
 use crate::store::Effort;
 
 impl Core {
-    /// A command with leave to do so, where it may have it.
+    /// Wraps `op` so that it may use other tenants' contents, if the state-machine version allows it.
     pub async fn across_tenants(&self, op: Op) -> Result<Op, Failure> {
         match self.know_all_of_it().await? {
             true => Ok(Op::AcrossTenants(Box::new(op))),
@@ -17,7 +17,7 @@ impl Core {
         }
     }
 
-    /// Whether a command needs such leave.
+    /// Returns true if cross-tenant deduplication is enabled and applies to `op`.
     pub fn may_count_on_others(&self, op: &Op) -> bool {
         let counts = match op {
             Op::Client(command) | Op::ClientIn { command, .. } => counts_on_others(&command.action),
@@ -26,7 +26,7 @@ impl Core {
         counts && self.dedup_across_tenants
     }
 
-    /// Whether a put needs no bytes because another tenant has the content.
+    /// Returns true if a put needs no bytes because another tenant has the content.
     pub async fn is_there(&self, caller: Caller, known: Option<NewContent>) -> Result<bool, Failure> {
         let Some(NewContent::Chunk(wanted)) = known.filter(|_| self.dedup_across_tenants) else {
             return Ok(false);

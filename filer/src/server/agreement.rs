@@ -1,4 +1,4 @@
-//! Which version of what commands do is in use: a newer one through the log, once all filers know it (docs/design/metadata.md).
+//! Raises the state-machine version through the log once all filers support it (docs/design/metadata.md).
 
 use std::sync::atomic::Ordering;
 
@@ -10,13 +10,13 @@ use hay_namespace::rows::Rows;
 use super::core::{Core, unexpected};
 use crate::store::Effort;
 
-/// Looks which version is in use, for a filer that knows versions up to `known`.
+/// Returns a query for the active version, for a filer that supports versions up to `known`.
 pub(super) fn look(known: u8) -> impl Fn(&dyn Rows) -> Applied<u8> + Send + 'static {
     move |rows| version_in_use(rows, known).map_err(Refusal::from)
 }
 
 impl Core {
-    /// Whether what began with `version` is done by now. There is no way back, so that it is looked up only until it is.
+    /// Returns true if `version` is active. The version never decreases, so a positive result is cached.
     pub async fn does_since(&self, version: u8) -> Result<bool, Failure> {
         if self.agreed.load(Ordering::Relaxed) >= version {
             return Ok(true);
@@ -26,10 +26,10 @@ impl Core {
         Ok(in_use >= version)
     }
 
-    /// Has the newest version be used that all filers know. Says which one is.
+    /// Activates the highest version that all filers support, and returns the active version.
     ///
     /// # Errors
-    /// Where a filer does not say what it knows, or another one leads.
+    /// Fails if a filer has not reported its version, or if this filer is not the leader.
     pub async fn agree(&self) -> Result<u8, Failure> {
         let in_use = self.reader.query(Effort::Small, look(self.state_version)).await?;
         if in_use >= self.state_version {
@@ -50,15 +50,15 @@ impl Core {
         Ok(version)
     }
 
-    /// Whether what began with `version` is done by now: older filers would not know the command.
+    /// Requires `version` to be active, because older filers would not understand the command.
     ///
     /// # Errors
-    /// `overloaded` while a filer may be older.
+    /// Returns `overloaded` while an older filer may still be running.
     pub async fn have_agreed_on(&self, version: u8) -> Result<(), Failure> {
         if self.reader.query(Effort::Small, look(self.state_version)).await? >= version {
             return Ok(());
         }
-        // Only who leads knows surely.
+        // The first read may have been stale. Confirm leadership and read again.
         self.group.read_barrier().await?;
         if self.reader.query(Effort::Small, look(self.state_version)).await? >= version {
             return Ok(());

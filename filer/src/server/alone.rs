@@ -1,4 +1,5 @@
-//! The filer that is left of a group for good goes on alone. See [`hay_consensus::go_on_alone`].
+//! Forced single-node recovery after a Raft group has permanently lost its quorum. See
+//! [`hay_consensus::go_on_alone`].
 
 use std::path::Path;
 
@@ -14,13 +15,11 @@ use super::restored::begun_anew;
 use super::{CACHE_SIZE_MB_DEFAULT, StartError};
 use crate::store::{self, Effort};
 
-/// Has the filer in `dir`, which must not run, be the only one of its group; without `going_on`, which gives randomness and time, it only
-/// says what that would mean. Repeatable.
+/// Makes the stopped filer in `dir` the only member of its group. `going_on` supplies randomness and the
+/// clock; without it, this is a dry run. The operation can be repeated.
 ///
-/// It begins as a filer that was [restored](crate::store::restore) does: what only others had is lost.
-///
-/// # Errors
-/// See [`StartError`].
+/// The filer then starts like one that was [restored](crate::store::restore). Commands that only other
+/// members had are lost.
 pub async fn go_on_alone(
     dir: &Path,
     disk: &SharedDisk,

@@ -1,4 +1,5 @@
-//! The audit log at work: what is refused is counted and written down now and then, old records go, and where the chains end is told elsewhere.
+//! Runtime support for the audit log: batches denials, records cross-tenant reads, expires old records and
+//! logs the chain heads.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,18 +28,19 @@ use crate::limits::{
 };
 use crate::store::Effort;
 
-/// What a filer knows of its audit log.
+/// A filer's in-memory audit state.
 pub(crate) struct Auditing {
-    /// How long records are kept.
+    /// Retention period of records.
     pub kept: Duration,
-    /// What was refused and is not written down yet.
+    /// Denials that have not been written yet.
     denials: Mutex<Denials<TokenHash>>,
     to_note: Notify,
-    /// What others read, on its way into the log.
+    /// Queue of cross-tenant reads to be recorded.
     pub telling: Telling,
-    /// Who has read which file of another tenant, and when that was told last, on this process's clock.
+    /// When each caller's cross-tenant read of a file was last recorded, on the monotonic clock.
     reads: Mutex<HashMap<(TokenHash, EntryId), Duration>>,
-    /// When the ends of chains were told last, on this process's clock, and up to which time they were.
+    /// When the chain heads were last logged, on the monotonic clock, and the newest record time that this
+    /// covered.
     told: Mutex<Option<(Duration, u64)>>,
 }
 
@@ -56,20 +58,21 @@ impl Auditing {
     fn has_told(&self, read: (TokenHash, EntryId), now: Duration) {
         let mut reads = self.reads.lock();
         if reads.len() >= AUDIT_READS_KNOWN_MAX {
-            // Once too often is better than never.
+            // Forgetting only causes duplicate records, never missing ones.
             reads.clear();
         }
         reads.insert(read, now);
     }
 
-    /// Counts what was refused to the holder of a token: it costs no command, however much that is.
+    /// Counts `result` in memory if it is a denial. No command is proposed here, however many denials there
+    /// are.
     pub fn note<T>(&self, token: TokenHash, (action, object): (Action, &str), result: &Result<T, Failure>) {
         let Err(failure) = result else { return };
         let (who, outcome) = match failure.code {
-            // Whoever guesses tokens has a new one each time.
+            // Count all unknown tokens together, because a guessing attacker uses a new one each time.
             ErrorCode::Unauthenticated => (None, Outcome::Unauthenticated),
             ErrorCode::Forbidden | ErrorCode::LinkRevoked => (Some(token), Outcome::Forbidden),
-            // A reference that opens nothing, or not any more.
+            // The share reference is invalid or has ended.
             ErrorCode::NotFound | ErrorCode::ShareEnded if action == Action::ImportShare => {
                 (Some(token), Outcome::Forbidden)
             }
@@ -79,7 +82,8 @@ impl Auditing {
         self.to_note.notify_one();
     }
 
-    /// Counts somebody who named a tree that is not open to him. He is not told that there is one; the log is.
+    /// Counts an attempt to access a tree in which the caller has no grant. The caller does not learn that
+    /// the tree exists, but the log records a denial.
     pub fn note_closed(&self, token: TokenHash, tree: &str) {
         let refused = Err::<(), _>(Failure::new(ErrorCode::Forbidden, "another's tree"));
         self.note(token, (Action::Read, tree), &refused);
@@ -87,7 +91,8 @@ impl Auditing {
 }
 
 impl Core {
-    /// A command with what the audit log is to tell of who asked for it.
+    /// Wraps `op` with the caller and request id for the audit log, if the state-machine version supports
+    /// that.
     pub async fn audited(&self, by: TokenHash, op: Op) -> Result<Op, Failure> {
         if !self.does_since(SINCE).await? {
             return Ok(op);
@@ -95,7 +100,8 @@ impl Core {
         Ok(Op::Audited(Audited { by, request: request_id().map(|id| id.0), op: Box::new(op) }))
     }
 
-    /// Has the log of each tenant tell who else reads its files, before a byte of them goes out: what can't be told is not read.
+    /// Records cross-tenant reads in the owners' audit logs before any bytes are sent. If a record cannot be
+    /// written, the read fails.
     pub async fn tell_reads(
         &self,
         asked: &[Result<ResolveItem, Failure>],
@@ -106,7 +112,7 @@ impl Core {
             let (Ok(ResolveItem { caller, chunks, .. }), Ok((entry, _, named))) = (asked, resolved) else {
                 return None;
             };
-            // By way of a link it is read elsewhere than it was asked for.
+            // A read through a link is recorded at the link's target.
             let (tree, path) = match &entry.link {
                 Some(link) => (link.tenant, &link.path),
                 None => (named.or(caller.tree)?, &entry.path),
@@ -130,7 +136,7 @@ impl Core {
         try_join_all(news.into_iter().map(tell)).await.map(drop)
     }
 
-    /// A page of the log.
+    /// Returns a page of the audit log.
     pub async fn audit(&self, token: TokenHash, wanted: AuditQuery) -> Result<AuditPage, Failure> {
         self.group.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| audit(rows, &token, &wanted)).await;
@@ -138,7 +144,7 @@ impl Core {
         found
     }
 
-    /// Writes down what was refused since the last time.
+    /// Writes the pending denials.
     pub async fn note_denials(&self) -> Result<(), Failure> {
         if self.auditing.denials.lock().is_empty() {
             return Ok(());
@@ -151,20 +157,21 @@ impl Core {
         let op = Op::NoteDenials { denied: denied.clone(), kept_max: AUDIT_DENIALS_KEPT_MAX };
         let noted = self.propose(op).await;
         if noted.is_err() {
-            // Once too often is better than never: whether it was written is not always known.
+            // The write may have succeeded, but a duplicate record is better than a missing one.
             self.auditing.denials.lock().put_back(denied);
         }
         noted.map(drop)
     }
 
-    /// The same before this filer ends, unless that takes long: another may lead, or nobody.
+    /// Writes the pending denials at shutdown. It has a timeout because another filer may be the leader, or
+    /// there may be none.
     pub async fn note_last_denials(&self) {
         if let Ok(Err(failure)) = tokio::time::timeout(AUDIT_DENIALS_LAST_WAIT, self.note_denials()).await {
             tracing::info!(%failure, "what was refused last is not in the audit log");
         }
     }
 
-    /// Forgets records that were kept for long enough; where there are very many the rest is for the next time.
+    /// Expires records older than the retention period. A large backlog is left for the next call.
     pub async fn forget_audit(&self) -> Result<(), Failure> {
         let kept_ms = u64::try_from(self.auditing.kept.as_millis()).unwrap_or(u64::MAX);
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
@@ -178,8 +185,8 @@ impl Core {
         Ok(())
     }
 
-    /// Tells in the log of this process where chains end: those that have grown since the last time, and at first all. Who keeps that log elsewhere
-    /// finds out when somebody has written a chain anew.
+    /// Logs the heads of the audit chains: all of them at first, then those that have grown. An operator who
+    /// stores the server log elsewhere can detect a rewritten chain.
     pub async fn tell_heads(&self) -> Result<(), Failure> {
         let now = self.clock.monotonic();
         let told = *self.auditing.told.lock();
@@ -194,7 +201,7 @@ impl Core {
             for (chain, row) in &some {
                 records += row.head.number;
                 last_ms = last_ms.max(row.last_ms);
-                // Of the same moment as the last one that was told there may be more.
+                // Inclusive, because more records may have the same time as the last one logged.
                 if row.last_ms >= since_ms {
                     let (tenant, stream) = (chain.tenant, chain.stream.name());
                     tracing::info!(%tenant, stream, head = %row.head, "the audit log ends here");
@@ -211,7 +218,7 @@ impl Core {
     }
 }
 
-/// Writes down what is refused: soon after the first, and then no more than once a minute.
+/// Background job that writes denials: soon after the first, then at most once a minute.
 pub(super) async fn attend(core: Arc<Core>) {
     loop {
         core.auditing.to_note.notified().await;

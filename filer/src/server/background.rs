@@ -1,4 +1,5 @@
-//! What a filer does by itself: log time, draining, expiry, a look at the disk. Each task ends when the filer does.
+//! Starts the filer's background jobs, and implements log time ticks, expiry, draining and the free-space
+//! check. All jobs stop with the filer.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,12 +22,12 @@ use super::core::Core;
 use crate::limits::LOG_TIME_TICK;
 use crate::store::Effort;
 
-/// After a command the drainer waits so long for more of them.
+/// After a wakeup, the drainer waits this long to batch further commands.
 const DRAIN_PAUSE: Duration = Duration::from_millis(50);
-/// After a failure a task waits so long.
+/// Delay before a job retries after a failure.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Starts the tasks.
+/// Spawns the background jobs.
 pub(super) fn start(core: &Arc<Core>, stop: &watch::Receiver<bool>) -> Vec<JoinHandle<()>> {
     vec![
         tokio::spawn(until_stop(stop.clone(), tick(core.clone()))),
@@ -48,19 +49,19 @@ pub(super) async fn until_stop(mut stop: watch::Receiver<bool>, work: impl Futur
     }
 }
 
-/// Whether it is somebody else's turn: then nothing is wrong.
+/// Returns true if the failure only means that another filer is the leader, which is normal.
 pub(super) fn not_leading(failure: &Failure) -> bool {
     failure.code == ErrorCode::NotLeader
 }
 
-/// Moves the log time on while this filer leads: its clock is everybody's.
+/// Advances the log time from this filer's clock while it is the leader.
 async fn tick(core: Arc<Core>) {
     let mut leading = core.group.leading();
     let mut behind_before = false;
     loop {
         let pause = if leading.borrow_and_update().is_none() {
             core.ticked.store(false, Ordering::Release);
-            // The next leader tells them; an old figure here would stand for ever.
+            // Reset the gauges. The next leader reports them, and stale values would otherwise stay forever.
             show(&Sums::default());
             Duration::MAX
         } else {
@@ -76,7 +77,7 @@ async fn tick(core: Arc<Core>) {
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            // A new leader does not wait for the next turn.
+            // A new leader ticks immediately.
             changed = leading.changed() => if changed.is_err() { return },
         }
     }
@@ -89,7 +90,7 @@ async fn tick_once(core: &Core, behind_before: &mut bool) -> Result<(), Failure>
     if behind_ms > 0 {
         core.collecting.lock().hurried_at = Some(core.clock.monotonic());
     }
-    // Before this filer is ready: what is new may be what somebody counts on who finds it so.
+    // Raise the version before reporting ready, because clients of a ready filer may rely on new features.
     if let Err(failure) = core.agree().await
         && !not_leading(&failure)
     {
@@ -114,7 +115,7 @@ async fn tick_once(core: &Core, behind_before: &mut bool) -> Result<(), Failure>
     }
     core.forget_changes().await?;
     core.forget_audit().await?;
-    // Uploads may have been given up, and where nobody writes nobody else says so.
+    // Uploads may have expired, and without writes nothing else wakes the drainer.
     core.to_drain.notify_one();
     core.tell_heads().await?;
     report(core).await
@@ -139,7 +140,7 @@ fn show(sums: &Sums) {
     metrics::gauge!("hay_filer_condemned_bytes").set(collected.condemned_bytes as f64);
 }
 
-/// Drains while this filer leads.
+/// Runs the drainer, which releases the references of removed files, while this filer is the leader.
 async fn drain(core: Arc<Core>) {
     let mut leading = core.group.leading();
     while leading.wait_for(Option::is_some).await.is_ok() {
@@ -153,13 +154,13 @@ async fn drain(core: Arc<Core>) {
         tokio::select! {
             () = core.to_drain.notified() => tokio::time::sleep(DRAIN_PAUSE).await,
             () = core.group.others_at_work() => {}
-            // A leader begins with what the one before has left.
+            // A new leader continues its predecessor's work.
             _ = leading.changed() => {}
         }
     }
 }
 
-/// Drops what removed files referred to, and removes what deleted tenants had.
+/// Releases the references of removed files and removes the data of deleted tenants.
 pub(super) async fn clear_all(core: &Core) -> Result<(), Failure> {
     loop {
         drain_all(core).await?;
@@ -172,18 +173,18 @@ pub(super) async fn clear_all(core: &Core) -> Result<(), Failure> {
             return Err(super::core::unexpected());
         };
         if done == 0 {
-            // Nothing is drained any more and nothing else is left to remove, yet something is there.
+            // A deleted tenant remains, but there is nothing left to drain or remove.
             tracing::error!("what a deleted tenant had can't be removed to its end");
             return Ok(());
         }
-        // For as long as this took, the log is left to those who wait for an answer.
+        // Pause for as long as the command took, to leave the log to client commands.
         tokio::time::sleep(core.clock.monotonic().saturating_sub(began)).await;
     }
 }
 
 pub(super) async fn drain_all(core: &Core) -> Result<(), Failure> {
     loop {
-        // A look is cheap; a command is a sync.
+        // Check with a read first, because a command costs a sync.
         let look = |rows: &dyn Rows| read::<Counters>(rows, &keys::counters()).map_err(Refusal::from);
         let counted = core.reader.query(Effort::Small, look).await?.unwrap_or_default().manifests_draining;
         if counted == 0 {
@@ -193,7 +194,7 @@ pub(super) async fn drain_all(core: &Core) -> Result<(), Failure> {
             return Err(super::core::unexpected());
         };
         if done == 0 && !more {
-            // Going on would be a command after the other for nothing.
+            // Continuing would propose useless commands forever.
             tracing::error!(counted, "manifests are counted as draining, but none waits to be drained");
             return Ok(());
         }

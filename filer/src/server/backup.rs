@@ -1,4 +1,5 @@
-//! Backups of the metadata: made of a snapshot while all goes on, read piece by piece, kept in mind until they are released.
+//! Online metadata backups. A backup is exported from a snapshot, downloaded in pieces, and stays registered
+//! until it is released.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -24,30 +25,30 @@ use super::log::Log;
 use crate::limits::{BACKUP_SNAPSHOT_WAIT, BACKUP_UNREAD};
 use crate::store::{Effort, Exported, export, export_rows};
 
-/// The file from which a backup is read, in the filer's directory.
+/// The export file, in the filer's directory.
 const FILE: &str = "backup.rows";
-/// Rows that nobody reads any more, until they are gone.
+/// Temporary name of an export file that is being deleted.
 const DISCARDED: &str = "backup.rows.old";
 
-/// What can be read of a backup here.
+/// The state of a backup's export file on this filer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Rows {
-    /// They are being written.
+    /// The file is being written.
     Coming,
-    /// They are there.
+    /// The file is ready to download.
     There(Exported),
-    /// They have been read to the end, and are removed.
+    /// The file was downloaded to the end and then deleted.
     Read(Exported),
-    /// They will not come.
+    /// The export failed.
     Failed(String),
 }
 
-/// The backup that was begun last at this filer.
+/// The backup most recently started on this filer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Source {
     pub id: BackupId,
     pub rows: Rows,
-    /// How often some of them were read.
+    /// Number of read calls so far, used to detect an abandoned download.
     pub reads: u64,
 }
 
@@ -65,7 +66,7 @@ fn none_here(id: BackupId) -> Failure {
     Failure::new(ErrorCode::NotFound, text)
 }
 
-/// Removes what an earlier run has left.
+/// Removes export files left by an earlier run or backup.
 pub(super) fn remove_leftovers(dir: &Path) {
     for name in [FILE, DISCARDED] {
         if let Err(error) = std::fs::remove_file(dir.join(name))
@@ -76,13 +77,13 @@ pub(super) fn remove_leftovers(dir: &Path) {
     }
 }
 
-/// Has the rows go that nobody reads any more. Called under the lock, as the next backup is written to the same file; a large file takes
-/// its time to go, so only its name does at once.
+/// Deletes the export file. The caller holds the lock, because the next backup uses the same name. Deleting a
+/// large file is slow, so it is renamed first and deleted in the background.
 fn discard(dir: &Path) {
     match std::fs::rename(dir.join(FILE), dir.join(DISCARDED)) {
         Ok(()) => {
             let path = dir.join(DISCARDED);
-            // Where that fails, the next start or backup does it.
+            // If this fails, the next startup or backup removes the file.
             drop(tokio::task::spawn_blocking(move || std::fs::remove_file(path)));
         }
         Err(error) => {
@@ -92,7 +93,7 @@ fn discard(dir: &Path) {
 }
 
 impl Filer {
-    /// Begins a backup of what is there now. What it refers to is kept for `keep`. May be asked for again.
+    /// Starts a backup of the current state and pins the contents that it references for `keep`. Idempotent.
     pub(crate) async fn begin_backup(
         &self,
         by: Option<TokenHash>,
@@ -121,7 +122,7 @@ impl Filer {
             if source.as_ref().is_some_and(|known| known.id == id) {
                 return Ok(());
             }
-            // Begun while this one was: both would be written to the same file.
+            // Another backup started in the meantime, and both would write to the same file.
             if source.as_ref().is_some_and(is_coming) {
                 return Err(busy());
             }
@@ -132,7 +133,7 @@ impl Filer {
         Ok(())
     }
 
-    /// Keeps nothing more for a backup.
+    /// Releases a backup, which unpins its contents.
     pub(crate) async fn release_backup(&self, by: Option<TokenHash>, id: BackupId) -> Result<(), Failure> {
         let op = self.for_whom(by, Op::ReleaseBackup { id }).await?;
         self.core.propose(op).await.map(drop)
@@ -145,7 +146,7 @@ impl Filer {
         }
     }
 
-    /// Records where a part of a backup stands. May be asked for again.
+    /// Records the location of a backup part that is stored in a volume. Idempotent.
     pub(crate) async fn store_backup_part(
         &self,
         id: BackupId,
@@ -161,7 +162,7 @@ impl Filer {
         }
     }
 
-    /// Those of some backups of which all stands in volumes.
+    /// Returns those of `ids` that are completely stored in volumes.
     pub(crate) async fn backups_in_volumes(&self, ids: Vec<BackupId>) -> Result<Vec<BackupId>, Failure> {
         let look = move |rows: &dyn hay_namespace::rows::Rows| -> Result<Vec<BackupId>, Refusal> {
             let mut stored = Vec::new();
@@ -173,7 +174,7 @@ impl Filer {
         self.core.reader.query(Effort::Small, look).await
     }
 
-    /// The backups that are kept, and which of them can be read here.
+    /// Returns the retained backups, and the one whose export file is on this filer.
     pub(crate) async fn kept_backups(&self) -> Result<(Vec<Kept>, Option<Source>), Failure> {
         self.core.group.check_leads()?;
         self.core.group.read_barrier().await?;
@@ -181,7 +182,8 @@ impl Filer {
         Ok((kept, self.core.backup.lock().clone()))
     }
 
-    /// The rows of a backup from byte `offset` on, as many as go into one answer. Whoever asks behind the last has all of them.
+    /// Returns one piece of the export file, starting at `offset`. A read at or past the end signals that the
+    /// download is complete.
     pub(crate) async fn read_backup_piece(&self, id: BackupId, offset: u64) -> Result<Vec<u8>, Failure> {
         self.core.group.check_leads()?;
         self.core.group.read_barrier().await?;
@@ -197,10 +199,11 @@ fn unreadable(id: BackupId, error: &io::Error) -> Failure {
     Failure::new(ErrorCode::Internal, format!("backup {id}: {error}"))
 }
 
-/// The file of a backup's rows, for one who has the first `offset` bytes of them; `None` where that is all: then the file goes.
+/// Opens the export file for a client that has its first `offset` bytes. If that is the entire file, deletes
+/// it and returns `None`.
 ///
-/// The next backup is written under the same name as soon as this one is no longer there. So it is asked which one is there, and its file
-/// opened or removed, under one lock.
+/// The next backup reuses the file name, so checking the id and opening or deleting the file happen under one
+/// lock.
 pub(super) fn hand_out(
     known: &Mutex<Option<Source>>,
     dir: &Path,
@@ -238,7 +241,7 @@ async fn make(core: Arc<Core>, path: PathBuf, id: BackupId) {
     let rows = match write(&core, path).await {
         Ok(rows) => Rows::There(rows),
         Err(why) => {
-            // A part is of no use, and may have taken the last room.
+            // A partial file is useless and may have used up the free space.
             let dir = dir.clone();
             let removing = tokio::task::spawn_blocking(move || dir.as_deref().map(remove_leftovers));
             drop(removing.await);
@@ -252,8 +255,8 @@ async fn make(core: Arc<Core>, path: PathBuf, id: BackupId) {
     }
 }
 
-/// Removes the rows of a backup once nobody has read any of them for `patience`, or up to twice as long: who began it is gone. Comes back
-/// when they are gone, for whichever reason.
+/// Deletes the export file after it has gone unread for one to two times `patience`, because its client has
+/// presumably gone. Returns once the file is gone for any reason.
 pub(super) async fn remove_unread(core: &Core, dir: &Path, id: BackupId, patience: Duration) {
     let mut seen = 0;
     loop {
@@ -274,13 +277,13 @@ pub(super) async fn remove_unread(core: &Core, dir: &Path, id: BackupId, patienc
     }
 }
 
-/// Whether a backup may go on to grow. Below the reserve the disk is left to the log.
+/// Fails if free space is below the reserve, which is kept for the log.
 fn has_room(core: &Core) -> io::Result<()> {
     core.reserve.look();
     core.reserve.check().map_err(|failure| io::Error::other(failure.message))
 }
 
-/// Writes rows of one moment, of which the backup itself is one.
+/// Exports a consistent snapshot that includes the row that registers this backup.
 async fn write(core: &Arc<Core>, path: PathBuf) -> Result<Exported, String> {
     let writer = core.clone();
     let Log::Group(group) = &core.group else {
@@ -297,7 +300,7 @@ async fn write(core: &Arc<Core>, path: PathBuf) -> Result<Exported, String> {
         if let Some(dir) = path.parent() {
             remove_leftovers(dir);
         }
-        // A newer snapshot may come meanwhile; this one stays as long as it is held.
+        // A newer snapshot may be taken meanwhile. This one is kept as long as its handle is held.
         export(&snapshot.dir(), &path, &|| has_room(&writer))
     });
     written.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! The first tenant and its administrator.
+//! Creates the first tenant and its administrator.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use hay_namespace::tenants::has_name;
 use super::{Filer, core};
 use crate::store::Effort;
 
-/// A bootstrap waits so long for a leader, in steps of [`LEADER_PAUSE`].
+/// Retries while waiting for a leader, [`LEADER_PAUSE`] apart.
 const LEADER_TRIES: u32 = 100;
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
 impl Filer {
-    /// Makes tenant `tenant_name` with an administrator behind `token`, durably. What is there already stays: it may
-    /// be called at every start.
+    /// Durably creates the tenant `tenant_name` with `token` as an administrator token. Existing state is
+    /// kept, so it can be called at every startup.
     ///
     /// # Errors
-    /// `invalid_argument` where the name can't be one or the token belongs to another tenant; those of the log.
+    /// Returns `invalid_argument` if the name is invalid or the token belongs to another tenant.
     pub async fn bootstrap(&self, tenant_name: &str, token: TokenHash) -> Result<Bootstrapped, Failure> {
         let random = &self.core.random;
         let wanted = Bootstrap {
@@ -47,12 +47,13 @@ impl Filer {
         }
     }
 
-    /// The same for a filer that asks at each of its starts: only where the tenant is not there yet, or one more
-    /// administrator is asked for (`renew`). Else a token that was revoked would be good again after the next start, and one
-    /// that joins would bring a token that nobody asked for. Gives whether the tenant has an administrator behind `token`.
+    /// Bootstraps only if the tenant does not exist yet, or if `renew` asks for an additional administrator.
+    /// Filers call this at every startup. An unconditional bootstrap would revive a revoked token at each
+    /// restart, and a joining filer would add an unwanted one. Returns true if `token` is an administrator
+    /// token of the tenant.
     ///
     /// # Errors
-    /// Those of [`Filer::bootstrap`]; `not_leader`: only the leader can.
+    /// Those of [`Filer::bootstrap`], and `not_leader` on a follower.
     pub async fn bootstrap_once(
         &self,
         tenant_name: &str,
@@ -69,8 +70,8 @@ impl Filer {
     }
 }
 
-/// Whether the tenant of that name has an administrator behind `token`; `None` where it is not there, or the token has no name yet: what
-/// was written before keys had names lacks it.
+/// Returns whether `token` is an administrator token of the named tenant. Returns `None` if the tenant does
+/// not exist, or if the token predates named keys and has no name yet.
 fn administers(rows: &dyn Rows, tenant_name: &str, token: &TokenHash) -> Applied<Option<bool>> {
     let Some(named) = read::<TenantNameRow>(rows, &keys::tenant_name(tenant_name))? else { return Ok(None) };
     let known = read::<TokenRow>(rows, &keys::token(token))?;

@@ -1,4 +1,4 @@
-//! Carries the rows of large directories over to their new names.
+//! Background job that moves the rows of large renamed directories to their new keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::core::Core;
 use crate::limits::CARRIED_AT_ONCE;
 use crate::store::Effort;
 
-/// A look is one seek.
+/// Poll interval. Each poll costs one seek.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Goes on with what was under way, then with whatever comes.
+/// Finishes the pending renames, then waits for new ones.
 pub(super) async fn carry(core: Arc<Core>) {
     loop {
         if let Err(failure) = carry_all(&core).await {
@@ -27,12 +27,12 @@ pub(super) async fn carry(core: Arc<Core>) {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
-        // Another filer may have led when a move began, and be gone: then nobody says anything here.
+        // Poll as well: a rename accepted by a previous leader causes no notification on this filer.
         let _ = tokio::time::timeout(LOOK_EVERY, core.to_carry.notified()).await;
     }
 }
 
-/// Tenants take turns, so that nobody waits for all that another one has renamed.
+/// Serves tenants round-robin, so that one tenant's large rename does not delay the others.
 async fn carry_all(core: &Core) -> Result<(), Failure> {
     let mut last = None;
     loop {
@@ -45,7 +45,7 @@ async fn carry_all(core: &Core) -> Result<(), Failure> {
         };
         metrics::counter!("hay_filer_entries_carried_total").increment(done);
         last = Some(tenant);
-        // For as long as this took, the log is left to those who wait for an answer.
+        // Pause for as long as the command took, to leave the log to client commands.
         tokio::time::sleep(core.clock.monotonic().saturating_sub(began)).await;
     }
 }

@@ -1,5 +1,6 @@
-//! Has the meters of tenants run at the end of each day, and finds out who pays for contents that several have, where they are charged so. The leader alone
-//! works: each step leaves in the rows from where the next one goes on.
+//! Background job that closes the usage meters at the end of each day and apportions the charges for shared
+//! contents, plus the usage queries. Only the leader runs the job. Each step stores its progress, so a new
+//! leader can resume.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,10 +31,10 @@ use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// For which day, and by which reckoning, all meters have run that this filer knows of.
+/// The day and the charging run for which this filer has updated all meters.
 type Ran = Option<(u64, u64)>;
 
-/// Works while this filer leads.
+/// Runs the job while this filer is the leader.
 pub(super) async fn attend(core: Arc<Core>) {
     let mut leading = core.group.leading();
     while leading.wait_for(Option::is_some).await.is_ok() {
@@ -54,7 +55,7 @@ fn ms(time: Duration) -> u64 {
 }
 
 impl Core {
-    /// Does what is due. `ran`: what was done before.
+    /// Does the metering and charging work that is due. `ran` tracks what has been done.
     pub(super) async fn keep_accounts(&self, ran: &mut Ran) -> Result<(), Failure> {
         if self.reader.query(Effort::Small, look(self.state_version)).await? < SINCE {
             return Ok(());
@@ -85,7 +86,7 @@ impl Core {
         }
     }
 
-    /// Has all meters run that have not today, or don't go by what was reckoned last.
+    /// Updates the meters that have not run today or do not reflect the latest charging run.
     async fn run_meters(&self) -> Result<(), Failure> {
         let mut after = None;
         loop {
@@ -101,7 +102,7 @@ impl Core {
         }
     }
 
-    /// Forgets days that were kept for long enough. Where there are very many the rest is for the next day.
+    /// Expires daily records older than the retention period. A large backlog is left for the next day.
     async fn forget_usage(&self) -> Result<(), Failure> {
         let kept_ms = ms(self.usage_kept);
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
@@ -114,11 +115,12 @@ impl Core {
         Ok(())
     }
 
-    /// Looks through all contents, from where the last one who did that has noted something.
+    /// Scans all contents to compute the charges, resuming from the saved position.
     async fn reckon(&self) -> Result<(), Failure> {
         let (ChargingRow { mode: by, mut at, .. }, _) = self.charging_state().await?;
         if at.is_some_and(|at| at.part > 0) {
-            // Whoever worked on it told only some tenants what contents from there on cost. Told again, those would pay twice.
+            // The previous run saved its last results for only some tenants. Resuming would charge those
+            // twice, so start over.
             let anew = Reckoned { by, at, found: Vec::new(), next: Next::Anew };
             if self.meter(Metering::Reckon(anew)).await?.0 == 0 {
                 return Ok(());
@@ -148,7 +150,8 @@ impl Core {
         }
     }
 
-    /// Notes what was found, some tenants at a time. Says where the reckoning is then; `None`: at its end, or somebody wants it otherwise by now.
+    /// Saves the results in batches of tenants and returns the new position. Returns `None` if the run is
+    /// complete or has been superseded.
     async fn note_reckoned(
         &self,
         (by, mut at): (Charging, Option<Place>),
@@ -164,7 +167,7 @@ impl Core {
             if self.meter(Metering::Reckon(Reckoned { by, at, found, next })).await?.0 == 0 {
                 return Ok(None);
             }
-            // One that was begun anew meanwhile is at the first content.
+            // A run that was restarted in the meantime is back at the first content.
             let goes_on = |at: &Place| if is_last { next == Next::From(at.from) } else { at.part > 0 };
             at = self.charging_state().await?.0.at.filter(goes_on);
             if is_last || at.is_none() {
@@ -173,7 +176,7 @@ impl Core {
         }
     }
 
-    /// What a tenant has used.
+    /// Returns a tenant's usage report.
     pub async fn usage_report(&self, token: TokenHash, wanted: Period) -> Result<UsageReport, Failure> {
         self.group.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| report(rows, &token, wanted)).await;
@@ -181,7 +184,7 @@ impl Core {
         found
     }
 
-    /// How tenants are charged.
+    /// Returns the charging mode and the state of the charging job.
     pub async fn charging(&self, token: TokenHash) -> Result<ChargingRow, Failure> {
         self.group.read_barrier().await?;
         let found = self.reader.query(Effort::Small, move |rows| charging(rows, &token)).await;
@@ -189,7 +192,7 @@ impl Core {
         found
     }
 
-    /// Who has a content.
+    /// Returns the tenants that reference a content, and its copies.
     pub async fn content(&self, token: TokenHash, hash: ContentHash) -> Result<ContentReport, Failure> {
         self.group.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| content(rows, &token, &hash)).await;
@@ -197,7 +200,8 @@ impl Core {
         found
     }
 
-    /// Contents that a tenant has in common with others by shares, and where the next page begins.
+    /// Returns a page of the contents that a tenant has in common with others through shares, and the cursor
+    /// of the next page.
     pub async fn shared_contents(
         &self,
         caller: Caller,

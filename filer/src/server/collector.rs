@@ -1,6 +1,8 @@
-//! Gives room back: condemns copies that nobody points to, has their needles deleted on every server that has them, forgets them.
+//! The garbage collector. It marks unreferenced copies for deletion, deletes their needles on every replica,
+//! and then removes their rows.
 //!
-//! The leader alone works. One that is replaced in the middle of it harms nobody: what it deletes is condemned, by the log, for good.
+//! Only the leader runs it. A deposed leader does no harm, because it deletes only copies that the log has
+//! permanently marked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,15 +30,15 @@ use crate::store::Effort;
 
 const _: () = assert!(COLLECT_BATCH_MAX <= RPC_BATCH_ITEMS_MAX);
 
-/// For each needle, in order, whether no server has it any more.
+/// One result per needle, in order. `Ok` means that no replica has the needle any more.
 pub type Removed = Vec<Result<(), Failure>>;
 
-/// Deletes needles wherever they are.
+/// Deletes needles from volume servers.
 pub trait RemoveNeedles: Send + Sync {
-    /// Deletes needles of one volume on all servers that have it. Repeatable.
+    /// Deletes needles of one volume on all its replicas. Idempotent.
     ///
     /// # Errors
-    /// What keeps all of them from being gone.
+    /// Returns a failure that affects the entire batch.
     fn remove<'a>(
         &'a self,
         volume: VolumeId,
@@ -54,38 +56,37 @@ impl RemoveNeedles for Remover {
     }
 }
 
-/// How the collector works.
+/// Settings of the garbage collector.
 #[derive(Clone)]
 pub struct CollectorConfig {
-    /// How long nobody must have pointed to a copy, in log time.
+    /// How long a copy must be unreferenced before it is marked, in log time.
     pub gc_grace: Duration,
-    /// Deletes the needles.
     pub needles: Arc<dyn RemoveNeedles>,
 }
 
 impl CollectorConfig {
-    /// With the usual grace.
+    /// Uses the default grace period.
     pub fn new(needles: Arc<dyn RemoveNeedles>) -> Self {
         Self { gc_grace: GC_GRACE, needles }
     }
 }
 
-/// What the status says of the collector.
+/// The status of the garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Collecting {
-    /// `None`: it was not started.
+    /// `None` if the collector has not been started.
     pub gc_grace: Option<Duration>,
-    /// Copies whose needles could not be deleted in the last round …
+    /// Copies whose needles could not be deleted in the last round.
     pub hindered: u64,
-    /// … and why, for people.
+    /// A human-readable reason for that.
     pub problem: String,
-    /// When the log time last went faster than the clock, on the monotonic one.
+    /// When log time was last catching up with the wall clock, on the monotonic clock.
     pub hurried_at: Option<Duration>,
 }
 
 impl Collecting {
-    /// How much log time it takes now until `grace` has really passed. After a jump of the clock, or a standstill, the log time catches
-    /// up in long steps; whoever is reading what was removed reads no faster for that.
+    /// Returns the log time that guarantees `grace` of real time. After a clock jump or a stall, log time
+    /// catches up in large steps, but downloads of deleted files run no faster.
     fn in_log_time(&self, grace: Duration, now: Duration) -> Duration {
         match self.hurried_at {
             Some(then) if now.saturating_sub(then) < grace => grace.saturating_mul(HURRY_FACTOR),
@@ -94,16 +95,16 @@ impl Collecting {
     }
 }
 
-/// So many times as fast as a clock the log time goes at most.
+/// Maximum speed of log time relative to real time.
 const HURRY_FACTOR: u32 = LOG_TIME_JUMP_MAX.as_secs().div_ceil(LOG_TIME_TICK.as_secs()) as u32;
 
-/// What came of a round.
+/// The result of one collection round.
 #[derive(Debug, Default)]
 struct Round {
-    /// Copies that went on to the next state of their life.
+    /// Copies that were marked or removed.
     done: u64,
     hindered: u64,
-    /// The first.
+    /// The first failure.
     problem: Option<Failure>,
 }
 
@@ -115,7 +116,7 @@ impl Round {
 }
 
 impl Filer {
-    /// Begins to collect copies that nobody points to. Ends with the filer.
+    /// Starts the garbage collector, which stops with the filer.
     pub fn collect(&self, config: CollectorConfig) {
         self.core.collecting.lock().gc_grace = Some(config.gc_grace);
         self.core.reach.lock().needles = Some(config.needles.clone());
@@ -158,7 +159,7 @@ fn note(collecting: &Mutex<Collecting>, round: Round) {
     (collecting.hindered, collecting.problem) = (round.hindered, problem);
 }
 
-/// Does what can be done now.
+/// Runs one round, until no more copies are due.
 async fn round(core: &Core, config: &CollectorConfig) -> Result<Round, Failure> {
     let mut round = Round::default();
     unpin(core).await?;
@@ -171,7 +172,7 @@ async fn round(core: &Core, config: &CollectorConfig) -> Result<Round, Failure> 
     }
 }
 
-/// Lets go what no backup holds on to any more.
+/// Unpins copies that no backup needs any more.
 async fn unpin(core: &Core) -> Result<(), Failure> {
     let look = |rows: &dyn hay_namespace::rows::Rows| is_any_let_go(rows).map_err(Refusal::from);
     while core.reader.query(Effort::Small, look).await? {
@@ -182,7 +183,7 @@ async fn unpin(core: &Core) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Condemns what is due; says whether there is more.
+/// Marks copies whose grace period has passed. Returns true if there may be more.
 async fn condemn(core: &Core, config: &CollectorConfig, round: &mut Round) -> Result<bool, Failure> {
     let grace = core.collecting.lock().in_log_time(config.gc_grace, core.clock.monotonic());
     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
@@ -204,8 +205,8 @@ async fn condemn(core: &Core, config: &CollectorConfig, round: &mut Round) -> Re
     Ok(true)
 }
 
-/// Deletes the needles of all condemned copies, and forgets those that are gone. A volume that can't be changed now is left for the
-/// next round.
+/// Deletes the needles of all marked copies and removes the rows of those that are gone. A volume that fails
+/// is skipped until the next round.
 async fn delete(core: &Core, config: &CollectorConfig, round: &mut Round) -> Result<(), Failure> {
     let mut from = Cursor::start();
     loop {
@@ -248,7 +249,7 @@ async fn delete(core: &Core, config: &CollectorConfig, round: &mut Round) -> Res
     }
 }
 
-/// Others come first: work takes a part of the time alone.
+/// Pauses in proportion to the work done, so that client requests come first.
 async fn rest(core: &Core, begun: Duration) {
     tokio::time::sleep(core.clock.monotonic().saturating_sub(begun) * COLLECT_REST_FACTOR).await;
 }
@@ -257,7 +258,7 @@ async fn rest(core: &Core, begun: Duration) {
 mod tests {
     use super::*;
 
-    /// Something is removed just before a leader's clock jumps two hours ahead, and stays there.
+    /// A file is deleted just before the leader's clock jumps permanently ahead by two hours.
     #[test]
     fn a_clock_that_jumps_shortens_no_grace() {
         let jump = Duration::from_secs(2 * 3600);

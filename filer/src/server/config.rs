@@ -1,4 +1,4 @@
-//! What a filer must be told, and what it works with.
+//! A filer's configuration and injected dependencies.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,46 +16,47 @@ use hay_common::random::SharedRandom;
 use hay_consensus::transport::SharedTransport;
 use hay_namespace::schema::values::STATE_VERSION;
 
-/// What a filer must be told. [`FilerConfig::new`] fills in the usual.
+/// A filer's configuration. [`FilerConfig::new`] supplies the defaults.
 #[derive(Debug, Clone)]
 pub struct FilerConfig {
-    /// The filer's own directory. Made where missing.
+    /// The filer's data directory. It is created if missing.
     pub dir: PathBuf,
-    /// Which cluster it belongs to.
     pub cluster: ClusterId,
-    /// Which member of its group it is, where it is the only one; see [`crate::Filer::join`] for others.
+    /// The filer's member id when it runs as a group of one. See [`crate::Filer::join`] for larger groups.
     pub member: MemberId,
-    /// Where other members will reach it.
+    /// The address that other members use to reach this filer.
     pub address: String,
-    /// What acknowledged means.
+    /// Whether a write is synced before it is acknowledged.
     pub durability: Durability,
-    /// The engine of the path index.
+    /// The metadata storage engine.
     pub path_index_mode: PathIndexMode,
-    /// MiB of the engine's block cache.
+    /// Size of the engine's block cache, in MiB.
     pub cache_size_mb: usize,
-    /// Below so many free bytes, commands that make the store grow are refused.
+    /// When free space is below this, commands that grow the store are refused.
     pub free_space_reserve_bytes: u64,
-    /// Bytes of one segment of the replicated log.
+    /// Size of one segment of the Raft log.
     pub log_segment_bytes: u64,
-    /// Entries of the log between two snapshots.
+    /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
-    /// How long changes are kept for those who follow a tenant's tree, in log time.
+    /// Retention of change-feed records, in log time.
     pub changes_kept: Duration,
-    /// How long records of the audit log are kept, in log time.
+    /// Retention of audit records, in log time.
     pub audit_kept: Duration,
-    /// How long it is kept what tenants used on each day, in log time.
+    /// Retention of daily usage records, in log time.
     pub usage_kept: Duration,
-    /// Whether who stores something may count on the copies of other tenants: he can tell by it that somebody has the same.
+    /// Whether uploads may reuse other tenants' copies. This reveals to the uploader that another tenant has
+    /// the same content.
     pub dedup_across_tenants: bool,
-    /// The newest version of what commands do that this filer knows: its program's, unless it is to pass for another.
+    /// The highest state-machine version that this filer supports. It differs from the release's only to
+    /// imitate another release.
     pub state_version: u8,
 }
 
-/// MiB of the block cache, unless told otherwise.
+/// Default size of the block cache, in MiB.
 pub const CACHE_SIZE_MB_DEFAULT: usize = 64;
 
 impl FilerConfig {
-    /// The only filer of `cluster`, in `dir`, durably.
+    /// Returns the default configuration for a single filer of `cluster` in `dir`, with synced writes.
     pub fn new(dir: impl Into<PathBuf>, cluster: ClusterId) -> Self {
         Self {
             dir: dir.into(),
@@ -77,22 +78,20 @@ impl FilerConfig {
     }
 }
 
-/// How a filer reaches the others.
+/// How a filer reaches its peers.
 pub struct FilerNetwork {
-    /// The static list: the addresses of all filers that the group is formed with, this one's too. Empty: this one forms it
-    /// alone, and others may join it.
+    /// The addresses of all filers that bootstrap the group, including this one. If empty, this filer
+    /// bootstraps a group of one that others can join.
     pub peers: Vec<String>,
-    /// Carries messages to the others.
+    /// The transport for Raft messages.
     pub transport: SharedTransport,
 }
 
-/// What a filer works with.
+/// A filer's injected dependencies.
 #[derive(Clone)]
 pub struct FilerDeps {
-    /// The disk.
     pub disk: SharedDisk,
-    /// The time.
     pub clock: SharedClock,
-    /// Ids.
+    /// The source of random ids.
     pub random: SharedRandom,
 }

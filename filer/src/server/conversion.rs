@@ -1,8 +1,8 @@
-//! Brings the metadata of a filer that does not run from its files into PostgreSQL, or back.
+//! Offline move of the metadata from a filer's directory into PostgreSQL, or back.
 //!
-//! Files are opened as the filer itself would: its log brings what the engine lacks. On the way back the rows go through a new log, so that
-//! filers which join later have them from there. Nothing counts before what was copied was read again and found to be the same, and at no
-//! moment do both sides count: see [`plan`].
+//! The directory is opened as the filer would open it, so the log is replayed into the engine. On export the
+//! rows pass through a new log, from which filers that join later receive them. The copy is read back and
+//! compared before it is activated, and the two sides are never both active. See [`plan`].
 
 mod plan;
 
@@ -28,36 +28,36 @@ use crate::store::{
     to_failure,
 };
 
-/// Bytes of rows that are written at once. A command of the log holds them.
+/// Bytes of rows per write batch. A batch must fit in one log command.
 const AT_ONCE_BYTES: usize = MIB / 2;
 
-/// Why the metadata is where it was.
+/// Why a move failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConversionError {
-    /// The database.
+    /// A database error.
     #[error(transparent)]
     Postgres(#[from] OpenError),
-    /// The files.
+    /// The local store could not be opened.
     #[error(transparent)]
     Store(#[from] OpenStoreError),
-    /// The replicated log.
+    /// A Raft log error.
     #[error(
         "the filer's log can't be used alone (where several filers are in its group, remove the others first): {0}"
     )]
     Log(String),
-    /// There is none.
+    /// The directory holds no active metadata.
     #[error("{} holds no metadata of a filer", .0.display())]
     Nothing(PathBuf),
-    /// There is some already.
+    /// The directory already holds active metadata.
     #[error("{} holds metadata already: name a new directory", .0.display())]
     There(PathBuf),
-    /// The database has none.
+    /// The database holds no metadata.
     #[error("the database holds no metadata of a filer: name another one")]
     Empty,
-    /// On the way.
+    /// Copying the rows failed.
     #[error("the rows can't be copied: {0}")]
     Copy(Failure),
-    /// The copy is not the same.
+    /// The copy differs from the source.
     #[error("the copy holds other rows than the metadata: it was given up")]
     Different,
 }
@@ -68,10 +68,10 @@ impl From<LayoutError> for ConversionError {
     }
 }
 
-/// Is told how far it is.
+/// A progress callback.
 pub type Progress = Arc<dyn Fn(Step) + Send + Sync>;
 
-/// A filer's files, opened by nobody else.
+/// A filer's local store and log, opened exclusively.
 struct Files {
     group: Group,
     reader: Reader,
@@ -97,7 +97,7 @@ impl Files {
 
 type Rowed = BTreeMap<Key, Option<Vec<u8>>>;
 
-/// Shows all rows to `take`, some at a time, and sums them up. What belongs to the engine itself is left out.
+/// Passes all rows to `take` in batches and returns their digest. Engine-private rows are skipped.
 fn all(
     rows: &dyn Rows,
     progress: &dyn Fn(u64),
@@ -124,7 +124,7 @@ fn all(
     Ok(sum.end())
 }
 
-/// What the directory says of where the metadata is.
+/// Reads the directory's record of where the active metadata is.
 fn says(layout: &Layout, disk: &dyn Disk) -> Result<Says, LayoutError> {
     Ok(Says {
         has_files: layout.current(disk)?.is_some(),
@@ -133,11 +133,12 @@ fn says(layout: &Layout, disk: &dyn Disk) -> Result<Says, LayoutError> {
     })
 }
 
-/// Brings the metadata in `config.dir` into the database. The files stay as they are, and are not used any more. Cut off anywhere, it may
-/// be called again, and goes on. `None`: it was there already.
+/// Imports the metadata in `config.dir` into the database. The files are kept but marked inactive. An
+/// interrupted call can be repeated to finish the move. Returns `None` if the move was already complete.
 ///
 /// # Errors
-/// See [`ConversionError`]. It is where it was then, or nobody uses it until this is called again.
+/// See [`ConversionError`]. After an error, either the files are still active, or neither side is until this
+/// is called again.
 pub async fn into_postgres(
     config: &FilerConfig,
     disk: SharedDisk,
@@ -158,7 +159,7 @@ pub async fn into_postgres(
         }
         let copied = compare(&files, &bulk, next != Next::Finish, progress).await?;
         if next != Next::Finish {
-            // Both know the move before it counts: whoever finds one side finds out about the other.
+            // Both sides record the move id before the switch, so that each can be matched with the other.
             layout.set_moved(disk.as_ref(), bulk.leave().await?)?;
         }
         bulk.commit().await?;
@@ -167,14 +168,14 @@ pub async fn into_postgres(
         Ok(copied)
     };
     let brought: Result<_, ConversionError> = brought.await;
-    // Not before: a filer that started between two steps would change what was copied.
+    // Close only now. A filer that started between the steps could change rows that were already copied.
     let closed = files.close().await;
     let copied = brought?;
     closed?;
     Ok(Some(copied))
 }
 
-/// Compares the rows of the files with those of the database, where they are first written if `copies`.
+/// Compares the local rows with those in the database. With `copies`, first writes them to the database.
 async fn compare(
     files: &Files,
     bulk: &Arc<Bulk>,
@@ -192,11 +193,13 @@ async fn compare(
     if here == there { Ok(here) } else { Err(ConversionError::Different) }
 }
 
-/// Brings the metadata of the database into new files in `config.dir`. What the directory held before it went to a database is set aside.
-/// Cut off anywhere, it may be called again, and goes on or begins anew. `None`: it was there already.
+/// Exports the database's metadata to new files in `config.dir`. Files left from before an earlier import are
+/// moved aside. An interrupted call can be repeated, and then finishes or starts over. Returns `None` if the
+/// move was already complete.
 ///
 /// # Errors
-/// See [`ConversionError`]. The metadata is in the database then as before, or nobody uses it until this is called again.
+/// See [`ConversionError`]. After an error, either the database is still active, or neither side is until
+/// this is called again.
 pub async fn from_postgres(
     config: &FilerConfig,
     disk: SharedDisk,
@@ -213,7 +216,7 @@ pub async fn from_postgres(
         return Ok(None);
     }
     if next != Next::Finish {
-        // Until all of it is here, nobody may take it for the metadata.
+        // Keep the directory inactive until the copy is complete.
         layout.set_in_postgres(disk.as_ref(), true)?;
         layout.set_aside(disk.as_ref())?;
     }
@@ -228,13 +231,13 @@ pub async fn from_postgres(
     if next != Next::Finish {
         layout.set_moved(disk.as_ref(), bulk.leave().await?)?;
     }
-    // First this: metadata in two places would go two ways.
+    // Deactivate the database first. Two active copies would diverge.
     bulk.commit().await?;
     layout.set_in_postgres(disk.as_ref(), false)?;
     Ok(Some(copied))
 }
 
-/// Has the log of new files bring them all rows of the database, and reads them again.
+/// Loads all rows of the database through the new log, then reads them back to verify them.
 async fn fill(files: &Files, bulk: &Arc<Bulk>, progress: Progress) -> Result<Content, ConversionError> {
     let (reading, group, runtime, told) =
         (bulk.clone(), files.group.clone(), Handle::current(), progress.clone());

@@ -1,4 +1,4 @@
-//! The operations of a filer, in its own types: queries over a snapshot, commands through the log.
+//! The filer's operations, in domain types: queries on a snapshot, and commands through the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8};
@@ -44,72 +44,69 @@ use super::space::Reserve;
 use super::turns::{Turn, Turns};
 use crate::store::{Effort, to_failure};
 
-/// What the handlers and the background share.
+/// State shared by the request handlers and the background jobs.
 pub(crate) struct Core {
     pub group: Log,
     pub reader: Reader,
     pub clock: SharedClock,
     pub random: SharedRandom,
     pub reserve: Reserve,
-    /// Whether the log time is one of this run.
+    /// True once this filer has advanced the log time as the current leader.
     pub ticked: AtomicBool,
-    /// Something may have to be drained.
+    /// Wakes the drainer when there may be references to release.
     pub to_drain: Notify,
-    /// How the collector fares.
+    /// Status of the garbage collector.
     pub collecting: Mutex<Collecting>,
-    /// … the merger …
+    /// Status of the deduplication job.
     pub merging: Mutex<Merging>,
-    /// … and the reconciler.
+    /// Totals of the consistency checks between volumes and metadata.
     pub reconciling: Mutex<Reconciling>,
-    /// A large directory may have a new name.
+    /// Wakes the job that moves the rows of pending renames.
     pub to_carry: Notify,
-    /// Renames of directories, one at a time of each tenant.
+    /// Serializes each tenant's directory renames.
     pub renames: Turns,
-    /// The newest version of what commands do that this filer knows.
+    /// The highest state-machine version that this filer supports.
     pub state_version: u8,
-    /// The one that was in use when somebody last looked: see [`Core::does_since`].
+    /// The active state-machine version when it was last read. See [`Core::does_since`].
     pub agreed: AtomicU8,
-    /// How long changes are kept for those who follow a tree.
+    /// Retention of change-feed records.
     pub changes_kept: Duration,
     /// See [`super::FilerConfig::dedup_across_tenants`].
     pub dedup_across_tenants: bool,
     pub auditing: Auditing,
-    /// How long it is kept what tenants used on each day.
+    /// Retention of daily usage records.
     pub usage_kept: Duration,
-    /// Those who wait for changes.
+    /// Caught-up change-feed cursors of waiting clients.
     pub quiet: Quiet,
-    /// The backup that can be read here.
+    /// The backup whose export file is on this filer.
     pub backup: Mutex<Option<Source>>,
-    /// How volume servers are asked what they hold.
+    /// Clients for the volume servers, used by background jobs and checks.
     pub reach: Mutex<Reach>,
-    /// Whether small contents may come with their commands.
+    /// Controls whether small contents may be staged.
     pub stage: Stage,
 }
 
-/// A principal's command as it comes.
+/// A client command as received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sent {
-    /// What.
     pub command: ClientCommand,
-    /// As in [`Caller::tree`].
+    /// The addressed tree, as in [`Caller::tree`].
     pub tree: Option<TenantId>,
 }
 
-/// One question of a batch.
+/// One path lookup of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResolveItem {
-    /// Who asks.
     pub caller: Caller,
-    /// For what.
     pub path: String,
-    /// With which chunks.
+    /// The chunks to return with the entry.
     pub chunks: WantedChunks,
-    /// In whose tree, in place of the caller's: the name or id of a tenant.
+    /// The name or id of a tenant whose tree to use instead of the caller's.
     pub tenant: Option<String>,
 }
 
 impl ResolveItem {
-    /// The entry with its chunks, and the tenant that was named, where it is not the caller's own.
+    /// Returns the entry, its chunks, and the named tenant if it is not the caller's own.
     fn resolve(&self, rows: &dyn Rows) -> Applied<Found> {
         let tree = match &self.tenant {
             Some(name) => tree_named(rows, &self.caller.token, name)?,
@@ -120,13 +117,14 @@ impl ResolveItem {
         Ok((entry, chunks, tree.filter(|_| self.tenant.is_some())))
     }
 
-    /// The tree that was named, where nothing was found because it is not open to the caller.
+    /// Returns the named tree and path if the lookup gave `not_found` because the caller has no access to the
+    /// tree.
     fn closed(&self, rows: &dyn Rows, resolved: &Resolved) -> Applied<Option<String>> {
         let (Some(name), Err(Failure { code: ErrorCode::NotFound, .. })) = (&self.tenant, resolved) else {
             return Ok(None);
         };
         match open(rows, &self.caller.token, name, &self.path) {
-            // To an administrator all are: there is no such tenant.
+            // An administrator can open every tree, so the tenant does not exist.
             Err(Refusal::Failure(_)) if authenticate(rows, &self.caller.token)?.administrator => Ok(None),
             Err(Refusal::Failure(_)) => Ok(Some(format!("tenant:{name}/{}", self.path))),
             opened => opened.map(|_| None),
@@ -134,7 +132,8 @@ impl ResolveItem {
     }
 }
 
-/// The answer to one item of a batch. Only what is not at hand makes the whole batch go to a thread that may wait.
+/// Converts the result of one batch item. Only a cache miss fails the whole batch, which is then rerun on a
+/// blocking thread.
 fn of_item<T>(answer: Applied<T>) -> Applied<Result<T, Failure>> {
     match answer {
         Err(Refusal::Rows(RowsError::NotCached)) => Err(Refusal::Rows(RowsError::NotCached)),
@@ -142,17 +141,18 @@ fn of_item<T>(answer: Applied<T>) -> Applied<Result<T, Failure>> {
     }
 }
 
-/// An entry with chunks.
+/// The result of a lookup: an entry with its chunks.
 pub type Resolved = Result<Found, Failure>;
 
 type Found = (EntryInfo, Vec<LocatedChunk>, Option<TenantId>);
 
-/// What is known after a `begin`.
+/// The result of `begin`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Begun {
-    /// The bytes have to come; or the tenant has them in a copy that takes this secret, and they need not where that opens.
+    /// The gateway must send the bytes. If a wrapped secret is included, the tenant has an encrypted copy,
+    /// and the bytes are not needed if the gateway can unwrap that secret.
     Go(Checked, Option<WrappedKey>),
-    /// The put took effect.
+    /// The put is committed.
     Done(Checked, Answer),
 }
 
@@ -160,7 +160,7 @@ pub(super) fn unexpected() -> Failure {
     Failure::new(ErrorCode::Internal, "the log gave the reply of another command")
 }
 
-/// From which version of what commands do on there is such an action, where that is not the first.
+/// Returns the state-machine version that introduced `action`, or `None` if it has always existed.
 fn since(action: &Action) -> Option<u8> {
     match action {
         Action::Permit(_) => Some(PERMISSIONS_SINCE),
@@ -175,23 +175,24 @@ fn since(action: &Action) -> Option<u8> {
 }
 
 impl Core {
-    /// Has a command applied, durably.
+    /// Applies a command durably.
     pub async fn propose(&self, op: Op) -> Result<Reply, Failure> {
         self.group.propose(Proposal { wall_ms: self.clock.wall_ms(), op }).await
     }
 
-    /// Has a principal's command applied, in the tree of its own tenant or in the one that is named.
+    /// Applies a client command to the caller's own tree or to the one that it names.
     pub async fn commit(&self, sent: Sent) -> Result<Answer, Failure> {
         if sent.command.action.grows() {
             self.reserve.check()?;
         }
-        // What most commands don't need is boxed: a future is moved with all that it may ever hold.
+        // Rarely needed futures are boxed, because they would enlarge this future, which is copied when
+        // moved.
         if let Some(since) = since(&sent.command.action) {
             Box::pin(self.have_agreed_on(since)).await?;
         }
         let is_of_encryption = matches!(&sent.command.action, Action::Administer(wanted) if matches!(wanted.change, Change::Encryption(_)));
         if is_of_encryption {
-            // From now on nothing comes in the clear that nobody has asked about.
+            // From now on, staged plaintext is checked against the encryption policy.
             self.stage.note_encryption(true);
         }
         let Sent { command, tree } = match sent.command.action {
@@ -199,7 +200,7 @@ impl Core {
             _ => sent,
         };
         let is_staged = matches!(command.action, Action::PutStaged(_));
-        // A put, a delete or an abandoned upload may leave a manifest without entries.
+        // A put, a delete or an abandoned upload may leave a manifest that no entry uses.
         let may_drain = !matches!(
             command.action,
             Action::AddReferences(_)
@@ -226,7 +227,7 @@ impl Core {
         };
         let reply = self.propose(op).await?;
         if is_of_encryption {
-            // The packer may have looked before it took effect.
+            // Set the flag again: the packer may have read the policy before the command took effect.
             self.stage.note_encryption(true);
         }
         if is_rename {
@@ -246,7 +247,8 @@ impl Core {
         }
     }
 
-    /// A rename of a directory may be as much work as a thousand other commands, and all wait for it: the tenant's next one comes after it.
+    /// Serializes a tenant's directory renames. Each can cost as much as a thousand other commands, all of
+    /// which wait for it.
     async fn turn_of(
         &self,
         command: &ClientCommand,
@@ -258,22 +260,22 @@ impl Core {
         let caller = Caller { token: command.token, tree };
         match self.reader.query(Effort::Small, move |rows| may_put(rows, caller)).await {
             Ok(tenant) => self.renames.take(tenant).await.map(Some),
-            // The command will say so, or another filer knows more.
+            // The command itself will report the error, or this filer's state is stale.
             Err(_) => Ok(None),
         }
     }
 
-    /// Has commands applied, side by side.
+    /// Applies commands concurrently.
     pub async fn commit_all(&self, mut commands: Vec<Result<Sent, Failure>>) -> Vec<Result<Answer, Failure>> {
         let commit = async |command: Result<_, _>| self.commit(command?).await;
         match commands.pop() {
-            // The usual batch, without a list of futures and wakers of its own.
+            // Fast path for the usual batch of one, which avoids the overhead of `join_all`.
             Some(only) if commands.is_empty() => vec![commit(only).await],
             last => join_all(commands.into_iter().chain(last).map(commit)).await,
         }
     }
 
-    /// Checks a put before its bytes move, and commits it where it needs none.
+    /// Checks a put before its bytes are transferred, and commits it if it needs no bytes.
     pub async fn begin(
         &self,
         caller: Caller,
@@ -309,7 +311,8 @@ impl Core {
         let command = ClientCommand { token: caller.token, session, sequence, action };
         match self.commit(Sent { command, tree: caller.tree }).await {
             Ok(answer) => Ok(Begun::Done(checked, answer)),
-            // The copy went away in between: the bytes have to come after all. Nothing was recorded under the sequence.
+            // The copy disappeared in the meantime, so the bytes are needed after all. No reply was stored
+            // for the sequence number.
             Err(failure) if failure.code == ErrorCode::CopyGone => Ok(Begun::Go(checked, None)),
             Err(failure) => Err(failure),
         }
@@ -355,7 +358,8 @@ impl Core {
         Ok(resolved)
     }
 
-    /// Who is behind a token. `wants`: something that only administrators may, or also `managers` of the tenant, which others are refused.
+    /// Identifies a token's holder. If `wants` names an operation, also requires an administrator or, with
+    /// `managers`, a manager of the tenant.
     pub async fn whoami(
         &self,
         token: TokenHash,
@@ -380,7 +384,7 @@ impl Core {
         who
     }
 
-    /// Tenants, and whether there are more.
+    /// Returns a page of tenants, and whether there are more.
     pub async fn tenants(
         &self,
         token: TokenHash,
@@ -393,7 +397,7 @@ impl Core {
         found
     }
 
-    /// A page of a tenant's keys, and whether there are more.
+    /// Returns a page of a tenant's keys, and whether there are more.
     pub async fn tenant_keys(
         &self,
         token: TokenHash,
@@ -406,7 +410,7 @@ impl Core {
         found
     }
 
-    /// Chunks of a manifest.
+    /// Returns a range of a manifest's chunks.
     pub async fn read_manifest(
         &self,
         caller: Caller,
@@ -419,7 +423,7 @@ impl Core {
         self.reader.query(Effort::Small, read).await
     }
 
-    /// A page of a listing.
+    /// Returns a page of a listing, and whether there are more entries.
     pub async fn list(&self, caller: Caller, wanted: ListQuery) -> Result<(Vec<EntryInfo>, bool), Failure> {
         self.group.read_barrier().await?;
         let small = (1..=LIST_PAGE_INLINE_MAX).contains(&wanted.limit);
@@ -429,7 +433,7 @@ impl Core {
         found
     }
 
-    /// Opens sessions. Says how long they last, in ms.
+    /// Opens sessions and returns their remaining lifetime in milliseconds.
     pub async fn open_sessions(&self, sessions: Vec<SessionId>) -> Result<u64, Failure> {
         self.reserve.check()?;
         match self.propose(Op::OpenSessions { sessions }).await? {
@@ -442,13 +446,13 @@ impl Core {
         }
     }
 
-    /// Sums over all tenants.
+    /// Returns totals over all tenants.
     pub async fn sums(&self) -> Result<Sums, Failure> {
         self.reader.query(Effort::Large, |rows| query::sums(rows).map_err(Refusal::from)).await
     }
 }
 
-/// Refuses a batch that is too long.
+/// Rejects a batch with too many items.
 pub(crate) fn within_batch(items: usize) -> Result<(), Failure> {
     if items > RPC_BATCH_ITEMS_MAX {
         return Err(Failure::new(

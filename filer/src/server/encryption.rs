@@ -1,4 +1,4 @@
-//! How contents are kept at rest, and work on their keys that gateways do.
+//! Queries about encryption at rest, and the key maintenance that gateways perform.
 
 use hay_common::audit::Action as Deed;
 use hay_common::encryption::{SealWith, WrappedKey};
@@ -22,40 +22,39 @@ use hay_namespace::staging::PutStaged;
 use super::core::{Core, unexpected, within_batch};
 use crate::store::Effort;
 
-/// What a gateway wants of the keys.
+/// The keys that a gateway asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeysWanted {
-    /// Nothing.
     Nothing,
-    /// A page of all secrets.
+    /// A page of all secrets, after this cursor.
     All(Vec<u8>),
-    /// A page of contents that tenants read with the secrets of others that are gone.
+    /// A page of the contents that tenants still read with the secrets of deleted tenants, after this cursor.
     Borrowed(Vec<u8>),
 }
 
-/// A page of them.
+/// A page of secrets or contents for key maintenance.
 #[derive(Debug, Default)]
 pub struct KeysFound {
     pub keys: Vec<WrappedKey>,
     pub borrowed: Vec<Borrowed>,
-    /// Where the next begins.
+    /// The cursor of the next page.
     pub next: Option<Vec<u8>>,
 }
 
-/// What a tenant has of some contents.
+/// Which of some contents a tenant already has.
 #[derive(Debug)]
 pub struct Owned {
-    /// For each whether it has it, kept as it is to be.
+    /// For each content, true if the tenant has it with the required encryption.
     pub owned: Vec<bool>,
-    /// What the others are to be sealed with.
+    /// How the missing contents must be encrypted.
     pub seal: Option<SealWith>,
-    /// The secrets of those that it has, where bytes are coming that would not be stored.
+    /// The wrapped secrets of the owned contents, if the gateway is about to discard their uploaded bytes.
     pub openers: Vec<WrappedKey>,
 }
 
 impl Core {
-    /// Which contents the tenant owns, kept as they are to be at a path, and what others are to be sealed with. Where bytes are `coming` it is looked
-    /// whether there will be room for them.
+    /// Returns which contents the tenant owns with the encryption required at `path`, and how to encrypt the
+    /// others. With `coming`, also checks that the quota admits those bytes.
     pub async fn find_own(
         &self,
         caller: Caller,
@@ -80,8 +79,9 @@ impl Core {
         self.reader.query(Effort::Small, look).await
     }
 
-    /// The secret of what a put would count on that brings no bytes. Only gateways can tell whether it opens, and no file may stand before one has: its
-    /// client has the bytes, and gives them up once he is told that they are stored.
+    /// Returns the wrapped secret of the copy that a put without bytes would rely on. Only a gateway can
+    /// verify that the secret unwraps, and it must do so before the file is committed, because the client
+    /// discards its bytes after a success.
     pub(super) async fn opener(
         &self,
         caller: Caller,
@@ -92,7 +92,7 @@ impl Core {
         Ok(self.reader.query(Effort::Small, look).await?.pop())
     }
 
-    /// Whether the bytes of a put are kept as secret as they are to be. Those that are not never get into the log.
+    /// Returns true if a staged put is encrypted as its path requires. Other bytes must never enter the log.
     pub(super) async fn is_secret_enough(&self, caller: Caller, put: &PutStaged) -> bool {
         if !self.stage.is_encrypting() {
             return true;
@@ -102,7 +102,7 @@ impl Core {
         self.reader.query(Effort::Small, look).await == Ok(true)
     }
 
-    /// What holds at a path, and all that is said in its tree.
+    /// Returns the encryption policy in effect at `path`, and all such policies of its tree.
     pub async fn encryption(
         &self,
         caller: Caller,
@@ -115,7 +115,7 @@ impl Core {
         found
     }
 
-    /// How files are cut at a path, and all that is said of that in its tree.
+    /// Returns the chunking policy in effect at `path`, and all such policies of its tree.
     pub async fn chunking(&self, caller: Caller, path: String) -> Result<ChunkingAtPath, Failure> {
         self.group.read_barrier().await?;
         let look = move |rows: &dyn Rows| chunking::at_path(rows, caller, &path);
@@ -124,7 +124,7 @@ impl Core {
         found
     }
 
-    /// How contents are kept in the cluster.
+    /// Returns the encryption status of the cluster.
     pub async fn cluster_encryption(&self, token: TokenHash) -> Result<ClusterEncryption, Failure> {
         self.group.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| query::of_cluster(rows, &token)).await;
@@ -132,7 +132,7 @@ impl Core {
         found
     }
 
-    /// Takes over what a gateway has done about keys, and gives it more to do.
+    /// Commits a gateway's key changes and returns the next page of work.
     pub async fn keep_keys(&self, done: KeepKeys, wanted: KeysWanted) -> Result<KeysFound, Failure> {
         let count = done.made.len() + done.reopened.len() + done.rewrapped.len();
         if count > KEYS_AT_ONCE {

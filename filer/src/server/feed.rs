@@ -1,4 +1,4 @@
-//! Changes of a tenant's tree, for those who follow it, and the end of those that were kept for long enough.
+//! Serves the change feed and expires old change records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::limits::{CHANGES_FORGETS_MAX, CHANGES_GATHERED, CHANGES_LOOK_EVERY};
 use crate::store::Effort;
 
 impl Core {
-    /// A page of changes. Where there is none yet, the next one is waited for, but no longer than `wait`.
+    /// Returns a page of changes. If there are none, waits up to `wait` for one.
     pub async fn changes(
         &self,
         caller: Caller,
@@ -31,12 +31,12 @@ impl Core {
         let (mut page, mut bell) = match quiet {
             Some(quiet) => quiet,
             None => {
-                // Whoever asks first may have been away for long.
+                // The first read may be large, because the client may be far behind.
                 let (page, seen) = self.page(Effort::Large, caller, &wanted).await?;
                 if is_worth_it(&page) || self.clock.monotonic() >= until {
                     return Ok(page);
                 }
-                // Before the last look: what is written after it rings.
+                // Register before the second read, so that any later write fires the notifier.
                 let bell = self.reader.awaited().listen(seen);
                 wanted.since = Since::Cursor(page.next);
                 (self.page(Effort::Small, caller, &wanted).await?.0, bell)
@@ -56,8 +56,8 @@ impl Core {
         Ok(page)
     }
 
-    /// The page without changes that the same caller had from the same place, if that is right to this day. Whoever waits long asks again
-    /// and again, and costs nobody a look.
+    /// Returns the cached empty page for this caller and cursor if it is still valid. A long poll consists of
+    /// repeated calls, which then cost no read.
     async fn still_quiet(
         &self,
         caller: Caller,
@@ -67,7 +67,7 @@ impl Core {
         let quiet = self.quiet.at((caller, next), self.clock.monotonic());
         let Some((page, bell)) = quiet.filter(|(page, _)| page.is_for_good) else { return Ok(None) };
         self.group.read_barrier().await?;
-        // Whoever looks is told why.
+        // Expired access falls through to a real read, which reports the reason.
         let is_over = page.ends_ms.is_some_and(|end| end <= self.clock.wall_ms());
         Ok((!is_over && !bell.has_rung()).then_some((page, bell)))
     }
@@ -78,9 +78,10 @@ impl Core {
         caller: Caller,
         wanted: &ChangesQuery,
     ) -> Result<(ChangesPage, Seen), Failure> {
-        // All who wait share it, whether they have a place or not.
+        // Pass the barrier before taking a permit, so that all waiters share one barrier.
         self.group.read_barrier().await?;
-        // However many follow trees that are busy, others can read, too. Whoever waited for long would take the filer for silent.
+        // The permits keep busy feeds from starving other reads. The wait is short, because a gateway would
+        // take a long silence for a failed filer.
         let place = tokio::time::timeout(CHANGES_LOOK_EVERY, self.quiet.places_to_look.acquire()).await;
         let _place = place
             .map_err(|_| {
@@ -103,8 +104,8 @@ impl Core {
         found
     }
 
-    /// Forgets changes that were kept for long enough. Where there are very many, as after `--changes-kept` was made shorter, the rest
-    /// is for the next time.
+    /// Expires change records older than the retention period. A large backlog, as after lowering
+    /// `--changes-kept`, is left for the next call.
     pub async fn forget_changes(&self) -> Result<(), Failure> {
         let kept_ms = u64::try_from(self.changes_kept.as_millis()).unwrap_or(u64::MAX);
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
@@ -120,12 +121,13 @@ impl Core {
     }
 }
 
-/// Whether a page says something, or more can be had at once.
+/// Returns true if the page has changes, or more can be read immediately.
 fn is_worth_it(page: &ChangesPage) -> bool {
     !page.changes.is_empty() || page.more
 }
 
-/// While somebody waits for changes: looks for them where others write, once for everybody, and forgets those who went away.
+/// Background job that runs while clients wait for changes. It polls a shared database once for all of them,
+/// and forgets clients that have left.
 pub(super) async fn attend(core: Arc<Core>) {
     loop {
         core.quiet.somebody().await;

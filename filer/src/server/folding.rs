@@ -1,4 +1,4 @@
-//! Has large files have in common what is the same in them.
+//! Background job that deduplicates identical manifest leaves across a tenant's large files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::background::not_leading;
 use super::core::Core;
 use crate::store::Effort;
 
-/// A look is one seek, and nobody waits for this.
+/// Poll interval. Each poll costs one seek, and no client waits for this job.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Folds the lists of large files while this filer leads.
+/// Runs the job while this filer is the leader.
 pub(super) async fn fold(core: Arc<Core>) {
     let mut leading = core.group.leading();
     while leading.wait_for(Option::is_some).await.is_ok() {
@@ -29,7 +29,7 @@ pub(super) async fn fold(core: Arc<Core>) {
     }
 }
 
-/// Files take turns, so that none waits for all of a larger one.
+/// Serves files round-robin, so that a large file does not delay the others.
 async fn fold_all(core: &Core) -> Result<(), Failure> {
     let mut last = None;
     loop {
@@ -40,12 +40,12 @@ async fn fold_all(core: &Core) -> Result<(), Failure> {
             return Err(super::core::unexpected());
         };
         if done == 0 && more {
-            // It waits for what is being drained.
+            // The file has to wait for a manifest that is being drained.
             return Ok(());
         }
         metrics::counter!("hay_filer_chunks_folded_total").increment(done);
         last = Some((tenant, manifest));
-        // For as long as this took, the log is left to those who wait for an answer.
+        // Pause for as long as the command took, to leave the log to client commands.
         tokio::time::sleep(core.clock.monotonic().saturating_sub(began)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Where a filer's commands are applied and where its rows are read: by a group of filers with a replicated log, or in a database that
-//! filers share.
+//! Abstracts over the two backends for commands and reads: a Raft group with embedded engines, or a shared
+//! PostgreSQL database.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +16,20 @@ use crate::awaited::Awaited;
 use crate::postgres::{Postgres, Standing};
 use crate::store::{self, Effort};
 
-/// On a shared database others take commands, too: whoever does the background's work looks for what they left this often.
+/// On a shared database, how often the lease holder polls for work left by other filers' commands.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// What gives commands their order.
+/// The backend that orders commands.
 pub(crate) enum Log {
-    /// A replicated log, whose leader takes them.
+    /// A Raft group. Only its leader accepts commands.
     Group(Group),
-    /// A database. Each of its filers takes them, and one does the background's work: it is said to lead.
+    /// A shared database. Every filer accepts commands. The one that runs the background jobs is called the
+    /// leader.
     Postgres(Arc<Postgres>),
 }
 
 impl Log {
-    /// Has a command applied, durably.
+    /// Applies a command durably.
     pub async fn propose(&self, proposal: Proposal) -> Result<Reply, Failure> {
         match self {
             Self::Group(group) => {
@@ -40,25 +41,26 @@ impl Log {
         }
     }
 
-    /// After it, what is read holds all that was acknowledged before.
+    /// Waits until subsequent reads see every write that was acknowledged before the call.
     pub async fn read_barrier(&self) -> Result<(), Failure> {
         match self {
             Self::Group(group) => Ok(group.read_barrier().await?),
-            // Each look begins with what is committed.
+            // Every query starts from the latest committed state.
             Self::Postgres(_) => Ok(()),
         }
     }
 
-    /// Comes back when what was read before lasts as long as what is acknowledged: an answer that was given once may be given again.
+    /// Waits until everything read so far is as durable as an acknowledged write, so that a stored reply can
+    /// be returned again.
     pub async fn settled(&self) -> Result<(), Failure> {
         match self {
-            // A majority has all that is applied.
+            // Every applied command is already on a quorum.
             Self::Group(_) => Ok(()),
             Self::Postgres(postgres) => postgres.settled().await,
         }
     }
 
-    /// The term in which this filer leads; `None` while it does not.
+    /// Watches the term in which this filer is the leader, or `None` while it is not.
     pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         match self {
             Self::Group(group) => group.leading(),
@@ -66,7 +68,8 @@ impl Log {
         }
     }
 
-    /// Comes back when others may have left something for the background.
+    /// Returns when other filers may have left work for the background jobs. In a Raft group it never
+    /// returns.
     pub async fn others_at_work(&self) {
         match self {
             Self::Group(_) => std::future::pending().await,
@@ -74,7 +77,7 @@ impl Log {
         }
     }
 
-    /// The newest version of what commands do that all filers know, as they say now.
+    /// Returns the highest state-machine version that all filers currently report.
     pub async fn state_version_of_all(&self) -> Result<u8, Failure> {
         match self {
             Self::Group(group) => {
@@ -85,7 +88,7 @@ impl Log {
         }
     }
 
-    /// Whether another filer has to be asked how the metadata is.
+    /// Returns true if status requests must be redirected to the leader.
     pub fn is_told_elsewhere(&self) -> bool {
         match self {
             Self::Group(group) => {
@@ -96,7 +99,7 @@ impl Log {
         }
     }
 
-    /// Where the filer that leads is reached.
+    /// Returns the leader's address, if known.
     pub fn leader_address(&self) -> Option<String> {
         match self {
             Self::Group(group) => group.leader_address(),
@@ -104,18 +107,19 @@ impl Log {
         }
     }
 
-    /// Refuses where another filer does the background's work: some calls need the same filer each time.
+    /// On PostgreSQL, fails unless this filer holds the lease. Some calls must reach the same filer every
+    /// time.
     pub fn check_leads(&self) -> Result<(), Failure> {
         match self {
             Self::Postgres(postgres) if postgres.leading().borrow().is_none() => {
                 Err(Failure::new(ErrorCode::NotLeader, "another filer does the background's work"))
             }
-            // Its barrier says so.
+            // In a Raft group, the read barrier performs this check.
             _ => Ok(()),
         }
     }
 
-    /// What keeps this filer from its work, for people.
+    /// Returns a human-readable reason if this filer cannot work.
     pub fn problem(&self) -> Option<String> {
         match self {
             Self::Group(group) => group.status().problem(),
@@ -123,7 +127,7 @@ impl Log {
         }
     }
 
-    /// How the filers fare.
+    /// Returns the status of the filers.
     pub fn status(&self) -> GroupStatus {
         match self {
             Self::Group(group) => group.status(),
@@ -131,7 +135,8 @@ impl Log {
         }
     }
 
-    /// Comes back once nothing can be written or read any more until the next start. A database may always come back.
+    /// Waits until the backend has stopped for good. On PostgreSQL it never returns, because a database can
+    /// always recover.
     pub async fn gone(&self) {
         match self {
             Self::Group(group) => group.gone().await,
@@ -139,7 +144,7 @@ impl Log {
         }
     }
 
-    /// Finishes what is in flight.
+    /// Finishes the commands in flight and stops.
     pub async fn shutdown(&self) -> Result<(), Failure> {
         match self {
             Self::Group(group) => {
@@ -155,7 +160,7 @@ fn leading(standing: &Standing) -> Option<&GroupMember> {
     standing.filers.iter().find(|filer| Some(filer.id) == standing.leader)
 }
 
-/// The filers of one database in the words of a group.
+/// Describes the filers of a shared database as a `GroupStatus`.
 fn shared(postgres: &Postgres) -> GroupStatus {
     let (standing, term) = (postgres.standing(), *postgres.leading().borrow());
     let leader = leading(&standing);
@@ -177,23 +182,23 @@ fn shared(postgres: &Postgres) -> GroupStatus {
     }
 }
 
-/// Reads the metadata, each query in one snapshot and at a moment of this filer's clock: what has expired opens nothing, also where the log time
-/// is behind.
+/// Runs metadata queries, each on one snapshot and with this filer's wall clock. Expired credentials and
+/// grants are thus denied even when the log time lags.
 pub(crate) struct Reader {
     pub rows: Source,
     pub clock: SharedClock,
 }
 
-/// Where a [`Reader`] reads.
+/// The storage behind a [`Reader`].
 pub(crate) enum Source {
-    /// From this filer's own engine.
+    /// This filer's embedded engine.
     Store(store::Reader),
-    /// From a database.
+    /// A shared database.
     Postgres(Arc<Postgres>),
 }
 
 impl Reader {
-    /// Rows that somebody waits for here.
+    /// Returns the rows that this filer's clients are watching.
     pub fn awaited(&self) -> &Awaited {
         match &self.rows {
             Source::Store(reader) => reader.awaited(),
@@ -201,16 +206,16 @@ impl Reader {
         }
     }
 
-    /// Where others write, too: looks how the rows are that somebody waits for. Elsewhere whoever writes tells.
+    /// On a shared database, polls the watched rows. An embedded engine notifies watchers as it writes.
     pub async fn look_for_news(&self) {
         match &self.rows {
-            // Forgets those that nobody waits for any more.
+            // Called for its side effect of removing rows without watchers.
             Source::Store(reader) => drop(reader.awaited().keys()),
             Source::Postgres(postgres) => postgres.look_for_news().await,
         }
     }
 
-    /// Has every query that is not answered from memory wait.
+    /// Blocks every query that is not served from memory.
     #[cfg(test)]
     pub async fn occupy(&self) -> tokio::sync::OwnedSemaphorePermit {
         match &self.rows {
@@ -219,10 +224,10 @@ impl Reader {
         }
     }
 
-    /// Runs `query` over one snapshot of the rows. It may run twice, over two.
+    /// Runs `query` on one snapshot. It may be rerun on another snapshot.
     ///
     /// # Errors
-    /// Those of the query; rows that can't be read are `corrupt` or `internal`, and logged.
+    /// Those of the query. Unreadable rows are logged and reported as `corrupt` or `internal`.
     pub async fn query<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,

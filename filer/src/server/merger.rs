@@ -1,5 +1,5 @@
-//! Joins the copies that several tenants have brought of one content: compares their bytes on every server that has them, and keeps
-//! one. The leader alone works, slowly.
+//! Background job that deduplicates the copies that several tenants have uploaded of one content. It compares
+//! their bytes on every replica and keeps one copy. Only the leader runs it, at a throttled rate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,24 +27,19 @@ use super::unjoined::Unjoined;
 use crate::limits::{MERGE_EVERY_FULL, MERGE_HOLDERS_MAX, MERGE_LOOK_MAX, MERGE_REST_FACTOR};
 use crate::store::Effort;
 
-/// Reads needles from one server after the other.
+/// Reads needles from individual replicas.
 pub trait ReadReplicas: Send + Sync {
-    /// Who has a volume, as a majority of the masters says.
+    /// Returns a volume's members, as confirmed by a quorum of the masters.
     ///
     /// # Errors
-    /// When there is none, or they can't say.
+    /// Fails if the volume does not exist or the masters are unavailable.
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>>;
 
-    /// The data of a needle as the server at `address` has them.
-    ///
-    /// # Errors
-    /// Why it does not give them.
+    /// Reads a needle's data from the server at `address`.
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>>;
 
-    /// The next needles of a sealed volume as the server at `address` has it; from the first on where its file is another one now.
-    ///
-    /// # Errors
-    /// Why it does not list them.
+    /// Lists the next needles of a sealed volume on the server at `address`. Restarts from the first needle
+    /// if the volume file was replaced.
     fn list<'a>(
         &'a self,
         address: &'a str,
@@ -73,7 +68,7 @@ impl ReadReplicas for hay_client::ReplicaReader {
 }
 
 impl Filer {
-    /// Begins to join copies of one content that several tenants have, and looks for them this often. Ends with the filer.
+    /// Starts the deduplication job, with `every` between scans. It stops with the filer.
     pub fn merge(&self, replicas: Arc<dyn ReadReplicas>, every: Duration) {
         self.core.reach.lock().replicas = Some(replicas.clone());
         let work = run(self.core.clone(), replicas, every);
@@ -109,7 +104,7 @@ async fn run(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, every: Duration) 
     }
 }
 
-/// Changes what status and metrics say of it.
+/// Updates the job's status and metrics.
 fn note(core: &Core, change: impl FnOnce(&mut Merging)) {
     let mut merging = core.merging.lock();
     change(&mut merging);
@@ -119,14 +114,15 @@ fn note(core: &Core, change: impl FnOnce(&mut Merging)) {
     metrics::counter!("hay_filer_merged_bytes_total").absolute(merging.joined_bytes);
 }
 
-/// Looks at all copies once; says how many gave way to others. Those that were `unjoined` lately are left alone.
+/// Scans all copies once and returns how many were replaced. Contents that are backing off in `unjoined` are
+/// skipped.
 pub(super) async fn pass(
     core: &Core,
     replicas: &dyn ReadReplicas,
     unjoined: &mut Unjoined,
 ) -> Result<u64, Failure> {
     unjoined.tidy(core.clock.monotonic());
-    // A tenant alone has one copy of each content.
+    // A single tenant has only one copy of each content.
     if core.sums().await?.tenants.len() < 2 {
         return Ok(0);
     }
@@ -156,13 +152,13 @@ pub(super) async fn pass(
     }
 }
 
-/// A copy, and who has it.
+/// A copy and its volume.
 struct Placed {
     copy: Copy,
     volume: VolumeInfo,
 }
 
-/// Joins those that are encrypted in the same way, or not at all.
+/// Merges the copies within each group that has the same encryption, or none.
 async fn join(core: &Core, replicas: &dyn ReadReplicas, found: &Duplicates) -> Result<u64, Failure> {
     let (mut merged, mut left) = (0, found.copies.clone());
     while let Some(seal) = left.first().map(|copy| copy.codec.seal()) {
@@ -173,7 +169,8 @@ async fn join(core: &Core, replicas: &dyn ReadReplicas, found: &Duplicates) -> R
     Ok(merged)
 }
 
-/// Keeps the best of a content's copies that is whole wherever it is, in the place of those that are kept no better.
+/// Picks the best copy that is intact on all its replicas, and merges into it the copies whose storage is no
+/// better.
 async fn join_same(
     core: &Core,
     replicas: &dyn ReadReplicas,
@@ -186,7 +183,7 @@ async fn join_same(
     let mut placed = Vec::with_capacity(copies.len());
     for copy in copies {
         let Location::Volume { volume, .. } = copy.location else { continue };
-        // Of one whose volume nobody can tell about nothing is said.
+        // Skip a copy whose volume cannot be looked up.
         if let Ok(volume) = replicas.volume(volume).await {
             placed.push(Placed { copy, volume });
         }
@@ -210,7 +207,8 @@ async fn join_same(
     Ok(merged)
 }
 
-/// Whether contents are kept in a volume as well as in another one, or better.
+/// Returns true if `winner` is in the same collection as `loser`, with at least as many replicas and an equal
+/// or faster tier.
 fn is_kept_as_well(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
     let rank = |tier: &str| ["cold", "warm", "hot"].iter().position(|known| *known == tier);
     winner.members.len() >= loser.members.len()
@@ -218,7 +216,7 @@ fn is_kept_as_well(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
         && winner.collection == loser.collection
 }
 
-/// The content of a copy, if every server that should have it has it unharmed.
+/// Returns a copy's content if every replica holds it intact.
 async fn whole(replicas: &dyn ReadReplicas, chunk: Chunk, placed: &Placed) -> Option<Bytes> {
     let is_sound = |member: &VolumeMember| member.alive && !member.filling && !member.completing;
     if placed.copy.state != CopyState::Live || !placed.volume.members.iter().all(is_sound) {
@@ -234,12 +232,13 @@ async fn whole(replicas: &dyn ReadReplicas, chunk: Chunk, placed: &Placed) -> Op
         }
     }
     let content = content?;
-    // Only gateways could open what is encrypted. Each server has found it whole by its own checksums.
+    // Only gateways can decrypt, so the hash cannot be checked. Each server has verified its own checksums.
     let is_sealed = placed.copy.codec.seal().is_some();
     (is_sealed || hash(content.clone()).await? == chunk.hash.0).then_some(content)
 }
 
-/// Whether a copy has nothing that the winner's content lacks. One that has rotten everywhere has nothing at all.
+/// Returns true if replacing `loser` with `content` loses no data. That includes an unencrypted copy that is
+/// corrupt on every replica.
 async fn may_go(replicas: &dyn ReadReplicas, chunk: Chunk, content: &Bytes, loser: &Placed) -> bool {
     let (is_sealed, mut is_same) = (loser.copy.codec.seal().is_some(), false);
     for member in loser.volume.members.iter().filter(|member| member.alive) {
@@ -253,7 +252,7 @@ async fn may_go(replicas: &dyn ReadReplicas, chunk: Chunk, content: &Bytes, lose
             return false;
         }
     }
-    // Of what is encrypted nobody here can tell by its hash which one is right: somebody has to have the same.
+    // The hash cannot show which encrypted copy is correct, so at least one replica must match exactly.
     is_same || !is_sealed
 }
 
@@ -278,7 +277,7 @@ async fn give_way(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Res
     Ok(u64::from(tenants > 0))
 }
 
-/// The content of a copy as one server has it, decoded; of an encrypted one the data.
+/// Reads a copy from one server and decompresses it. An encrypted copy is returned as stored.
 async fn read(
     replicas: &dyn ReadReplicas,
     chunk: Chunk,

@@ -1,4 +1,4 @@
-//! A running filer.
+//! The filer service: startup, request handling, background jobs and shutdown.
 
 mod across;
 mod agreement;
@@ -60,27 +60,27 @@ use self::space::Reserve;
 use crate::postgres::{Address, OpenError, Postgres};
 use crate::store::{self, Effort, OpenStoreError, note_postgres};
 
-/// Why a filer did not start.
+/// Why a filer failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its metadata.
+    /// The local store could not be opened.
     #[error("the filer's metadata did not open")]
     Store(#[from] OpenStoreError),
-    /// Its replicated log.
+    /// The Raft group could not be started.
     #[error("the filer's log did not start")]
     Consensus(#[from] hay_consensus::StartError),
-    /// Its database.
+    /// The database could not be opened.
     #[error(transparent)]
     Postgres(#[from] OpenError),
-    /// Newer filers have worked on its metadata, or it can't be read.
+    /// The metadata is unreadable or has a newer state-machine version.
     #[error("the filer can't work on its metadata: {0}")]
     Metadata(Failure),
-    /// The thread that opened the metadata.
+    /// The thread that opens the metadata panicked or was cancelled.
     #[error("opening the filer's metadata ended early: {0}")]
     Interrupted(String),
 }
 
-/// A running filer. Implements the wire's `Filer` trait (see `grpc`).
+/// A running filer. It implements the gRPC `Filer` trait (see `grpc`).
 pub struct Filer {
     pub(crate) core: Arc<Core>,
     pub(crate) config: FilerConfig,
@@ -89,21 +89,16 @@ pub struct Filer {
 }
 
 impl Filer {
-    /// Opens or makes the directory of a filer that is the only one, and starts its group and its background.
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Starts a single filer: opens or creates its directory, then starts its Raft group and background jobs.
     pub fn start(config: FilerConfig, deps: FilerDeps) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
-        // Boxed: what runs from here is compiled with this crate, and not anew with every program that starts one.
+        // Boxing compiles the future once in this crate, instead of in every program that starts a filer.
         Box::pin(Self::open(config, deps, None))
     }
 
-    /// The same for a filer that others reach. Without peers a new one forms its group alone and comes back when it leads; with
-    /// peers it comes back at once: add [`Filer::group`] to the process's [`hay_consensus::RaftEndpoint`], and it finds the others.
-    /// One that was the only one goes on as a member, and others may join it.
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Starts a filer that other filers can reach. Without peers, a new filer bootstraps a group of one and
+    /// returns once it is the leader. With peers it returns immediately, and finds them after
+    /// [`Filer::group`] is added to the process's [`hay_consensus::RaftEndpoint`]. A formerly single filer
+    /// becomes an ordinary member that others can join.
     pub fn join(
         config: FilerConfig,
         deps: FilerDeps,
@@ -132,11 +127,8 @@ impl Filer {
         Self::over(config, deps, Log::Group(group), Source::Store(reader)).await
     }
 
-    /// The same for a filer whose metadata is in PostgreSQL. It keeps nothing itself and belongs to no group; any number of them work
-    /// side by side on one database.
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Starts a filer whose metadata is in PostgreSQL. It stores no metadata itself and belongs to no Raft
+    /// group. Any number of filers can share the database.
     pub fn on_postgres(
         config: FilerConfig,
         deps: FilerDeps,
@@ -152,7 +144,7 @@ impl Filer {
             postgres.know(config.state_version);
             let in_use = postgres.query(agreement::look(config.state_version)).await;
             in_use.map_err(StartError::Metadata)?;
-            // What grows is elsewhere.
+            // The metadata does not grow on the local disk, so no reserve is needed.
             let config = FilerConfig { free_space_reserve_bytes: 0, ..config };
             let log = Log::Postgres(postgres.clone());
             let filer = Self::over(config, deps, log, Source::Postgres(postgres.clone())).await?;
@@ -211,7 +203,8 @@ impl Filer {
         Ok(Arc::new(Self { core, config, stop, tasks: Mutex::new(tasks) }))
     }
 
-    /// Its group, for the endpoint that other filers reach, and for changing its members. `None` on a shared database.
+    /// Returns the Raft group, for the peer endpoint and for membership changes. Returns `None` on
+    /// PostgreSQL.
     pub fn group(&self) -> Option<&Group> {
         match &self.core.group {
             Log::Group(group) => Some(group),
@@ -219,20 +212,20 @@ impl Filer {
         }
     }
 
-    /// Where the filer that leads its group is reached, where that is known.
+    /// Returns the leader's address, if known.
     pub fn leader_address(&self) -> Option<String> {
         self.core.group.leader_address()
     }
 
-    /// Comes back once its group has stopped, for whatever reason: nothing can be written or read any more.
+    /// Waits until the Raft group has stopped for any reason. The filer can then no longer read or write.
     pub async fn gone(&self) {
         self.core.group.gone().await;
     }
 
-    /// Finishes what is in flight and ends.
+    /// Finishes the work in flight and stops the filer.
     ///
     /// # Errors
-    /// `unavailable` where the log did not end cleanly. It has ended all the same.
+    /// Returns `unavailable` if the log did not shut down cleanly. The filer has stopped regardless.
     pub async fn shutdown(&self) -> Result<(), Failure> {
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());

@@ -1,7 +1,9 @@
-//! Small contents that come with the commands that put them: whether they may, and their way into volumes.
+//! Staging of small contents, whose bytes travel in the commit: admission, and the packer that later moves
+//! them to volumes.
 //!
-//! The leader alone packs. It stores the oldest by one call for many, then has one command say where they are. If it ends in between, the
-//! next leader stores them once more, and nobody refers to the needles of the first time (docs/design/garbage-collection.md).
+//! Only the leader packs. It stores the oldest staged contents in one call, then records their locations with
+//! one command. After a crash in between, the next leader stores them again, and the first needles become
+//! orphans (docs/design/garbage-collection.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -36,16 +38,16 @@ const _: () = assert!(PACK_CONTENTS_MAX <= RPC_BATCH_ITEMS_MAX);
 
 /// Stores needles in volumes.
 pub trait StoreNeedles: Send + Sync {
-    /// On how many servers a small content stands that is stored now.
+    /// Returns the number of replicas that a small content would get now.
     ///
     /// # Errors
-    /// When the masters name no volume.
+    /// Fails if the masters offer no writable volume.
     fn replicas(&self) -> BoxFuture<'_, Result<usize, Failure>>;
 
-    /// Stores small contents. For each, in order, where it is.
+    /// Stores small contents and returns the location of each, in order.
     ///
     /// # Errors
-    /// What keeps all of them from being stored.
+    /// Returns a failure that affects the entire batch.
     fn store(&self, contents: Vec<Together>) -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>>;
 }
 
@@ -59,38 +61,39 @@ impl StoreNeedles for hay_client::Writer {
     }
 }
 
-/// How the packer works.
+/// Settings of the packer.
 #[derive(Clone)]
 pub struct PackerConfig {
-    /// Contents up to so many bytes may come with their commands; 0: none. At most [`STAGE_BYTES_MAX`].
+    /// Maximum size of a staged content, capped at [`STAGE_BYTES_MAX`]. 0 disables staging.
     pub stage_bytes_max: u32,
-    /// Stores them.
+    /// The writer for packed contents.
     pub needles: Arc<dyn StoreNeedles>,
 }
 
 impl PackerConfig {
-    /// For contents of the usual size.
+    /// Uses the default size limit.
     pub fn new(needles: Arc<dyn StoreNeedles>) -> Self {
         Self { stage_bytes_max: STAGE_BYTES_DEFAULT, needles }
     }
 }
 
-/// Whether contents may come with their commands now, and how the packer fares.
+/// The current staging limit and the packer's status.
 #[derive(Default)]
 pub(crate) struct Stage {
     bytes_max: AtomicU32,
-    /// Contents may have to be encrypted before they leave a gateway.
+    /// True if an encryption policy may exist, so that gateways may have to encrypt contents.
     is_encrypting: AtomicBool,
     problem: Mutex<String>,
 }
 
 impl Stage {
-    /// Up to how many bytes a content may have that comes with its command; 0: none may come so.
+    /// Returns the current maximum size of a staged content. 0 means that staging is off.
     pub fn bytes_max(&self) -> u32 {
         self.bytes_max.load(Ordering::Relaxed)
     }
 
-    /// The same for gateways that know nothing yet of where the next put goes: what is to be encrypted there must not come in the clear.
+    /// Returns the limit for gateways that do not yet know the next put's path. It is 0 while encryption is
+    /// in use, so that content that must be encrypted never arrives in plaintext.
     pub fn told_bytes_max(&self) -> u32 {
         if self.is_encrypting() { 0 } else { self.bytes_max() }
     }
@@ -99,12 +102,12 @@ impl Stage {
         self.is_encrypting.load(Ordering::Relaxed)
     }
 
-    /// Notes whether anything may be encrypted.
+    /// Records whether encryption may be in use.
     pub fn note_encryption(&self, is_used: bool) {
         self.is_encrypting.store(is_used, Ordering::Relaxed);
     }
 
-    /// Why contents could not be packed when that was last tried, for people; empty where nothing is wrong.
+    /// Returns a human-readable reason why the last packing attempt failed, or an empty string.
     pub fn problem(&self) -> String {
         self.problem.lock().clone()
     }
@@ -114,7 +117,7 @@ impl Stage {
         metrics::gauge!("hay_filer_stage_bytes_max").set(f64::from(bytes_max));
     }
 
-    /// Takes no more once a command had to go without its bytes.
+    /// Turns staging off if a command's staged bytes were declined.
     pub fn note(&self, answer: &Result<Answer, Failure>) {
         if matches!(answer, Err(failure) if failure.code == ErrorCode::CopyGone) {
             self.open_to(0);
@@ -131,8 +134,9 @@ impl Stage {
 }
 
 impl Core {
-    /// A command as it goes into the log. Bytes that may not come so, or arrived broken, are left out: it is done all the same where the
-    /// tenant owns the content, or where it was done before and the answer was lost.
+    /// Prepares a staged put for the log. Bytes that may not be staged or arrived corrupt are dropped. The
+    /// command then still succeeds if the tenant owns the content, or if it is a retry of a command that was
+    /// applied.
     pub(super) async fn let_in(&self, Sent { command, tree }: Sent) -> Result<Sent, Failure> {
         let ClientCommand { token, session, sequence, action } = command;
         let action = match action {
@@ -152,8 +156,9 @@ impl Core {
         Ok(Sent { command: ClientCommand { token, session, sequence, action }, tree })
     }
 
-    /// Refuses what its command would refuse, before the bytes are in the log of every filer. Where nothing speaks against a put this is one
-    /// look at rows in memory, and at no one moment of them. Only under a condition, or close to a quota, all is checked that `Begin` checks.
+    /// Rejects a put that would fail, before its bytes enter every filer's log. The common case is one
+    /// advisory read of cached rows, without a snapshot. The full checks of `Begin` run only for a
+    /// conditional put or when that read is inconclusive, as near a quota.
     async fn admit(
         &self,
         caller: Caller,
@@ -174,18 +179,20 @@ impl Core {
         if self.reader.query(Effort::Small, check.clone()).await.is_ok() {
             return Ok(());
         }
-        // Only who leads knows surely.
+        // The failed check may have read stale rows. Confirm leadership and check again.
         self.group.read_barrier().await?;
         self.reader.query(Effort::Small, check).await
     }
 }
 
 impl Filer {
-    /// Begins to pack small contents into volumes, and lets them come with their commands where that is as safe. Ends with the filer.
+    /// Starts the packer, which also enables staging while that is as durable as a volume. It stops with the
+    /// filer.
     pub fn pack(&self, config: PackerConfig) {
         let stage_bytes_max = match &self.core.group {
             Log::Group(_) => config.stage_bytes_max.min(STAGE_BYTES_MAX),
-            // Commands would conflict over their number. What was brought there is packed.
+            // Commands would conflict on the staging counter. Staged contents that came with an import are
+            // still packed.
             Log::Postgres(_) => 0,
         };
         let work = run(self.core.clone(), PackerConfig { stage_bytes_max, ..config });
@@ -193,7 +200,7 @@ impl Filer {
     }
 }
 
-/// Whether what is in the log of a group outlives the loss of as many disks as what is in a volume.
+/// Returns true if a Raft group with `voters` tolerates as many lost disks as a volume with `replicas`.
 fn is_as_safe(voters: usize, replicas: usize) -> bool {
     replicas.saturating_sub(1) <= voters.saturating_sub(1) / 2
 }
@@ -223,7 +230,7 @@ async fn run(core: Arc<Core>, config: PackerConfig) {
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            // A new leader opens the stage at once.
+            // A new leader enables staging immediately.
             changed = leading.changed() => if changed.is_err() { return },
         }
     }
@@ -234,10 +241,10 @@ fn show(staging: &StagingRow) {
     metrics::gauge!("hay_filer_staged_bytes").set(staging.bytes as f64);
 }
 
-/// How long after a look that found this the next one is due. `since`: how long before it the last one was.
+/// Returns the delay until the next packing step. `since` is the time between the last two steps.
 ///
-/// By then about as much has come as one call stores. Where much comes it is in a volume, and removed, before the engine writes it to its own files;
-/// where little comes that is gathered.
+/// The delay is chosen so that about one call's worth accumulates. Under heavy load, contents are packed and
+/// their rows deleted before the engine flushes them to its own files. Under light load they are batched.
 fn next_look(since: Duration, staging: &StagingRow) -> Duration {
     let calls =
         (staging.bytes as f64 / PACK_BYTES as f64).max(staging.contents as f64 / PACK_CONTENTS_MAX as f64);
@@ -245,11 +252,11 @@ fn next_look(since: Duration, staging: &StagingRow) -> Duration {
     next.map_or(PACK_EVERY, |next| next.min(PACK_EVERY))
 }
 
-/// Looks how much is staged, and packs some of it: from number `from` on, which is moved behind what was. Says how long to rest. `looked`: when it
-/// did so last.
+/// Updates the staging limit, packs one batch starting at number `from`, and advances `from` past it. Returns
+/// the delay until the next step. `looked` is the time of the previous step.
 ///
-/// `is_sure`: the last command took effect. Otherwise one that does nothing comes first: what is stored while none can say where would be
-/// stored again and again.
+/// `is_sure` is true if the last pack command succeeded. Otherwise an empty command is tried first, because
+/// while commands fail, the same contents would be stored over and over.
 async fn step(
     core: &Core,
     config: &PackerConfig,
@@ -261,11 +268,11 @@ async fn step(
     let since = begun.saturating_sub(std::mem::replace(looked, begun));
     let look = |rows: &dyn Rows| -> Result<_, Refusal> { Ok((staged_sums(rows)?, is_used(rows)?)) };
     let (staging, is_encrypting) = core.reader.query(Effort::Small, look).await?;
-    // Before anything may come.
+    // Set this before staging is enabled.
     core.stage.note_encryption(is_encrypting);
     show(&staging);
     let replicas = match config.needles.replicas().await {
-        // Nobody waits for a volume.
+        // Nothing is staged, so the lack of a writable volume is not a problem.
         Err(_) if staging.contents == 0 => return Ok(PACK_AGAIN),
         replicas => replicas?,
     };
@@ -274,7 +281,7 @@ async fn step(
     match is_as_safe(voters, replicas) {
         false => core.stage.open_to(0),
         true if !is_half_full => core.stage.open_to(config.stage_bytes_max),
-        // Whether it takes more is as it was.
+        // More than half full: keep the current limit.
         true => {}
     }
     if staging.contents == 0 {
@@ -295,7 +302,8 @@ async fn step(
     Ok(next_look(since, &staging).saturating_sub(taken))
 }
 
-/// Stores contents in a volume, and has their copies be there. Moves `from` to the first that could not be stored, and fails.
+/// Stores contents in volumes and records their new locations. If some fail, sets `from` to the first of
+/// those and returns its error.
 async fn pack(
     core: &Core,
     config: &PackerConfig,
@@ -305,7 +313,8 @@ async fn pack(
     let whole = |(number, row): (u64, StagedRow)| match row.data.whole().cloned() {
         Some(data) => Some((number, row, data)),
         None => {
-            // It may be all there is. Whoever reads it reports it, and the next put of the content brings another copy.
+            // Keep it, because it may be the only copy. A reader will report it, and the next put of the
+            // content supplies a new copy.
             tracing::error!(hash = %row.hash, copy = %row.copy, "a staged content is damaged, and stays where it is");
             None
         }
@@ -363,8 +372,8 @@ mod tests {
         assert_eq!([1, 2, 3].map(|replicas| safe(5, replicas)), [true, true, true]);
     }
 
-    /// Contents of so many bytes come, so many a second, and a call for some takes 20 ms. How many calls there are in ten seconds, and how many
-    /// contents wait at most.
+    /// Simulates `a_second` contents of `bytes` each per second, with 20 ms per store call. Returns the
+    /// number of calls in ten seconds and the largest backlog.
     fn packs(bytes: u64, a_second: u64) -> (u64, u64) {
         const CALL: Duration = Duration::from_millis(20);
         let (mut now, mut looked, mut packed) = (PACK_EVERY, Duration::ZERO, 0);
@@ -385,7 +394,7 @@ mod tests {
 
     #[test]
     fn the_packer_keeps_up_with_many_contents_and_gathers_few() {
-        // The bytes, how many come a second, and how many one call stores.
+        // Content size, arrivals per second, and contents per call.
         for (bytes, a_second, together) in [(4_096, 5_000, 256), (4_096, 1_000, 256), (100, 5_000, 512)] {
             let (calls, waiting_max) = packs(bytes, a_second);
             let needed = 10 * a_second / together;

@@ -1,4 +1,4 @@
-//! Who the users and groups of a tenant are.
+//! Lists a tenant's users and groups.
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
@@ -10,21 +10,19 @@ use hay_namespace::rows::Rows;
 use super::core::Core;
 use crate::store::Effort;
 
-/// Who is asked for, and from where on.
+/// A request for a page of users or groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedPeople {
-    /// Of which tenant.
     pub tenant: TenantId,
-    /// Whom.
     pub which: WhichPeople,
-    /// Empty, or where the page before ended.
+    /// The cursor from the previous page, or empty for the first page.
     pub after: Vec<u8>,
-    /// At most so many; 0: the default.
+    /// Maximum page size. 0 selects the default.
     pub limit: usize,
 }
 
 impl Core {
-    /// A page of users or groups, and where the next one begins.
+    /// Returns a page of users or groups, and the cursor of the next page.
     pub async fn people(&self, token: TokenHash, wanted: WantedPeople) -> Result<PeoplePage, Failure> {
         self.group.read_barrier().await?;
         let WantedPeople { tenant, which, after, limit } = wanted;

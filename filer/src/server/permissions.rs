@@ -1,4 +1,4 @@
-//! What others may do in a tree: the questions.
+//! Queries about permissions, links and shared namespaces.
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
@@ -14,54 +14,50 @@ use hay_permissions::Relation;
 use super::core::Core;
 use crate::store::Effort;
 
-/// What is asked.
+/// A permission query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
-    /// The tenant of a name, where the caller may see what is at a path of its tree.
+    /// Resolves a tenant's name to its id, if the caller may see a path in its tree.
     Open {
-        /// The name.
         tenant: String,
-        /// The path.
         path: String,
     },
-    /// Whether the caller, or whoever else is named, has a relation to what is at a path.
+    /// Checks whether a subject has a relation to the entry at a path.
     Check {
-        /// The path.
         path: String,
-        /// The relation.
         relation: Relation,
-        /// Whoever else.
+        /// The subject to check, if it is not the caller.
         other: Option<Grantee>,
     },
-    /// What is granted.
+    /// Lists grants.
     List(WhichGrants),
-    /// Where a path leads that has a link in it.
+    /// Resolves a path that passes through a link.
     Follow(String),
-    /// Where a path leads that the mount of a shared namespace is in.
+    /// Resolves a path that passes through the mount of a shared namespace.
     Mounted(String),
-    /// Which shared namespaces there are.
+    /// Lists shared namespaces.
     Spaces(WhichSpaces),
 }
 
-/// What is answered, in the same order.
+/// The reply to a permission query, with one variant per variant of `Asked`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
-    /// To [`Asked::Open`].
+    /// The reply to [`Asked::Open`].
     Open(TenantId),
-    /// To [`Asked::Check`].
+    /// The reply to [`Asked::Check`].
     Check(bool),
-    /// To [`Asked::List`].
+    /// The reply to [`Asked::List`].
     List(GrantsPage),
-    /// To [`Asked::Follow`]: the tree, and the path in it.
+    /// The reply to [`Asked::Follow`]: the target tree and the path in it.
     Follow(TenantId, String),
-    /// To [`Asked::Mounted`]: the same, if there is a mount in it.
+    /// The reply to [`Asked::Mounted`]: the target tree and path, if the path has a mount.
     Mounted(Option<(TenantId, String)>),
-    /// To [`Asked::Spaces`]: a page, and whether there are more.
+    /// The reply to [`Asked::Spaces`]: a page, and whether there are more.
     Spaces((Vec<SpaceInfo>, bool)),
 }
 
 impl Core {
-    /// Answers a question in one snapshot.
+    /// Runs a permission query on one snapshot.
     pub async fn permissions(&self, caller: Caller, asked: Asked) -> Result<Told, Failure> {
         self.group.read_barrier().await?;
         let effort =

@@ -1,4 +1,4 @@
-//! Those who wait for changes, from one of their calls to the next.
+//! Remembers clients that wait for changes, between the calls of their long poll.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use tokio::sync::{Notify, Semaphore};
 use crate::awaited::Bell;
 use crate::limits::{CHANGES_LOOKS_MAX, CHANGES_QUIET_KEPT, CHANGES_QUIET_MAX};
 
-/// Who asked from where on.
+/// A caller and its change-feed cursor.
 pub(super) type Place = (Caller, ChangeCursor);
 
-/// Places in feeds behind which there was nothing, and what rings when that may be otherwise.
+/// Change-feed cursors that are caught up, each with a notifier that fires when new changes may exist.
 pub(crate) struct Quiet {
     places: Mutex<HashMap<Place, Waiting>>,
     begun: Notify,
-    /// So many of those who follow trees look for changes at once.
+    /// Limits the number of concurrent change-feed reads.
     pub places_to_look: Semaphore,
 }
 
@@ -31,15 +31,16 @@ impl Default for Quiet {
 }
 
 struct Waiting {
-    /// Without changes.
+    /// The empty page that was last returned.
     page: ChangesPage,
     bell: Bell,
-    /// On the monotonic clock. Whoever waits asks again before.
+    /// Expiry on the monotonic clock. A waiting client polls again before then.
     until: Duration,
 }
 
 impl Quiet {
-    /// What was answered there and what rings, if it has not.
+    /// Returns the cached page and notifier for a cursor, unless the notifier has fired. Extends the entry's
+    /// lifetime.
     pub fn at(&self, place: Place, now: Duration) -> Option<(ChangesPage, Bell)> {
         let mut places = self.places.lock();
         let waiting = places.get_mut(&place).filter(|waiting| !waiting.bell.has_rung())?;
@@ -47,10 +48,10 @@ impl Quiet {
         Some((waiting.page.clone(), waiting.bell.clone()))
     }
 
-    /// Keeps a place, and the page without changes that it got, for the next call.
+    /// Caches a cursor's empty page for the next call.
     ///
     /// # Errors
-    /// `overloaded` where too many wait.
+    /// Returns `overloaded` if too many clients are waiting.
     pub fn keep(&self, place: Place, page: &ChangesPage, bell: &Bell, now: Duration) -> Result<(), Failure> {
         let mut places = self.places.lock();
         if places.len() >= CHANGES_QUIET_MAX && !places.contains_key(&place) {
@@ -64,19 +65,19 @@ impl Quiet {
         Ok(())
     }
 
-    /// Forgets who asks no more, and places that are quiet no longer. Says whether none is left.
+    /// Removes entries that have expired or whose notifier has fired. Returns true if none is left.
     pub fn forget(&self, now: Duration) -> bool {
         let mut places = self.places.lock();
         places.retain(|_, waiting| waiting.until > now && !waiting.bell.has_rung());
         places.is_empty()
     }
 
-    /// Comes back when somebody waits.
+    /// Waits until a client starts waiting.
     pub async fn somebody(&self) {
         self.begun.notified().await;
     }
 
-    /// How many places are kept.
+    /// Returns the number of cached cursors.
     #[cfg(test)]
     pub fn len(&self) -> usize {
         self.places.lock().len()

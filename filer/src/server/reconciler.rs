@@ -1,7 +1,8 @@
-//! Compares what volumes hold with what the records name, when an administrator asks: a page at a time, so that each call is short and
-//! whoever asks sees how far it is.
+//! Consistency checks between volumes and metadata, run at an administrator's request. Each call checks one
+//! page, so calls stay short and the client can show progress.
 //!
-//! Nothing is deleted by itself that no record names: records may have been lost, and then it is all there is.
+//! Orphan needles are never deleted automatically. If metadata was lost, they may be all that remains of the
+//! files.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -31,7 +32,7 @@ use super::{Core, Filer};
 use crate::limits::{CHECK_COPIES_MAX, CHECK_READS_MAX, CHECK_REST_MAX, COLLECT_BATCH_MAX, STRAY_AGE};
 use crate::store::Effort;
 
-/// How the volume servers are reached.
+/// Clients for the volume servers.
 #[derive(Clone, Default)]
 pub(crate) struct Reach {
     pub needles: Option<Arc<dyn RemoveNeedles>>,
@@ -42,7 +43,7 @@ fn unreachable_servers() -> Failure {
     Failure::new(ErrorCode::Unavailable, "this filer knows no masters: it can't ask volume servers")
 }
 
-/// A place in a listing, as text for whoever goes on with it.
+/// A cursor in a volume's needle listing, with a text form for clients.
 struct Place(ListPlace);
 
 impl fmt::Display for Place {
@@ -72,7 +73,7 @@ impl FromStr for Place {
 }
 
 impl Filer {
-    /// Compares a page of a sealed volume's needles with the records; with `remove` has those deleted that nothing names.
+    /// Compares one page of a sealed volume's needles with the metadata. With `remove`, deletes the orphans.
     pub(crate) async fn check_volume(
         &self,
         volume: VolumeId,
@@ -123,7 +124,7 @@ impl Filer {
         Ok(checked)
     }
 
-    /// Adds a page to what status and metrics say, and rests: others come first.
+    /// Adds a page's results to the status and metrics, then pauses so that client requests come first.
     async fn page_done(&self, begun: Duration, add: impl FnOnce(&mut Reconciling)) {
         let all = {
             let mut all = self.core.reconciling.lock();
@@ -139,11 +140,11 @@ impl Filer {
         tokio::time::sleep(self.core.clock.monotonic().saturating_sub(begun).min(CHECK_REST_MAX)).await;
     }
 
-    /// After the metadata came back from a backup, nothing names what was stored since it was made. Until somebody says that it is not needed
-    /// it is all that is left of that.
+    /// Refuses to remove orphans after a restore. Contents stored since the backup have no metadata, and must
+    /// be kept until an operator releases the backup.
     async fn may_remove_strays(&self) -> Result<(), Failure> {
         let (kept, _) = self.kept_backups().await?;
-        // Only such a backup is kept until it is released: also one from which an earlier restore came.
+        // Only a restored backup has no expiry. This also finds one from an earlier restore.
         match kept.iter().find(|backup| backup.row.expires_ms.is_none()) {
             None => Ok(()),
             Some(source) => {
@@ -157,13 +158,13 @@ impl Filer {
         }
     }
 
-    /// Tries whether the contents after `after` can be read.
+    /// Checks that the next page of referenced contents after `after` is readable.
     pub(crate) async fn check_contents(
         &self,
         after: Option<ContentHash>,
     ) -> Result<ContentsChecked, Failure> {
         let begun = self.core.clock.monotonic();
-        // One that follows may know of little yet, and would call all well.
+        // A lagging follower might know few contents and wrongly report that all is well.
         self.core.group.read_barrier().await?;
         let replicas = self.core.reach.lock().replicas.clone().ok_or_else(unreachable_servers)?;
         let look = move |rows: &dyn Rows| -> Result<_, Refusal> {
@@ -184,7 +185,8 @@ impl Filer {
         let (replicas, volumes) = (replicas.as_ref(), &volumes);
         let reads = copies.into_iter().zip(closed).map(|((hash, copy), closed)| async move {
             let unread = match (closed, copy.location) {
-                // To have its bytes is of no use then.
+                // The copy's encryption metadata is incomplete, so it counts as lost without reading its
+                // bytes.
                 (Some(problem), Location::Volume { volume, .. }) => {
                     Some(Unread { hash, volume, lost: true, problem })
                 }
@@ -206,7 +208,8 @@ impl Filer {
         Ok(ContentsChecked { copies: count, unread, next })
     }
 
-    /// Those that somebody points to, and parts of backups that are kept. Others may have been collected since they were listed.
+    /// Keeps the copies that are still referenced or are parts of a retained backup. The others may have been
+    /// garbage-collected since they were listed.
     async fn still_needed(&self, unread: Vec<(CopyId, Unread)>) -> Result<Vec<Unread>, Failure> {
         if unread.is_empty() {
             return Ok(Vec::new());
@@ -225,7 +228,7 @@ impl Filer {
     }
 }
 
-/// A page of needles from the first server that gives it.
+/// Lists a page of needles from the first replica that answers.
 async fn list(
     replicas: &dyn ReadReplicas,
     volume: &VolumeInfo,
@@ -241,8 +244,8 @@ async fn list(
     Err(problem)
 }
 
-/// Those that no record names and that none will: every session has ended in which they may have been stored, and a commit names its
-/// session. What was listed is looked up afterwards, so what was committed meanwhile is found.
+/// Returns the orphans: needles that no metadata names and that are too old for any session to commit. The
+/// lookup comes after the listing, so it sees commits made in between.
 async fn strays(
     core: &Core,
     volume: VolumeId,
@@ -255,7 +258,8 @@ async fn strays(
         Ok((are_named(rows, volume, &names)?, log_time(rows)?))
     };
     let (named, log_ms) = core.reader.query(Effort::Large, look).await?;
-    // Sessions end by the log time, and needles are dated by a clock. The log time stays ahead for days of a clock that was set right.
+    // Sessions expire by log time, but needles are dated by a wall clock. After a clock is set back, log time
+    // can stay ahead of it for days, so use the earlier one.
     let old_ms = log_ms.min(core.clock.wall_ms()).saturating_sub(STRAY_AGE.as_millis() as u64);
     let mut strays = Vec::new();
     for (needle, _) in listed.into_iter().zip(named).filter(|(_, is_named)| !is_named) {
@@ -270,8 +274,8 @@ async fn strays(
     Ok(strays)
 }
 
-/// What keeps a copy from being read, if anything does. A part of it is read: the rest is the volume servers' own business, which read
-/// every byte in its turn.
+/// Returns the problem if a copy is unreadable. Only the first byte is read, because the volume servers'
+/// scrubbing verifies the rest.
 async fn try_copy(
     replicas: &dyn ReadReplicas,
     volumes: &HashMap<VolumeId, Result<VolumeInfo, Failure>>,
@@ -291,12 +295,13 @@ async fn try_copy(
         let range = NeedleRange { volume, key: copy.codec.needle_key(&hash), cookie, offset: 0, length: 1 };
         let read = match member.alive {
             true => replicas.read(&member.address, range).await,
-            // Whoever waited for it would wait for each content.
+            // Do not contact a dead server, which would cost a timeout for every content.
             false => Err(Failure::new(ErrorCode::Unavailable, "the server does not answer")),
         };
         let Err(failure) = read else { return None };
         if is_lost {
-            // What keeps one from saying that it has nothing tells most.
+            // Report the first failure that leaves open whether the needle exists, as it is the most
+            // informative.
             problem = format!("{}: {}", member.address, failure.message);
         }
         is_lost &= matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt);

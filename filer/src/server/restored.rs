@@ -1,4 +1,4 @@
-//! Metadata that are older than what was done with them have to know it: from their rows nobody can see it.
+//! Marks metadata as rolled back to an earlier state, which cannot be detected from the rows themselves.
 
 use hay_common::clock::{Clock, SharedClock};
 use hay_common::ids::{BackupId, ClusterId};
@@ -10,11 +10,11 @@ use hay_namespace::schema::values::{BackupRow, RestoredRow, Row};
 
 use crate::postgres::{Address, Bulk, Holds, OpenError};
 
-/// The rows that say so, as those of a filer that was [restored](crate::store::restore): from a backup of this moment that is kept until
-/// somebody releases it. `since_ms`: the log time.
+/// Returns the rows that mark the metadata as [restored](crate::store::restore) from a backup taken now,
+/// which is retained until an operator releases it. `since_ms` is the log time.
 ///
-/// - Changes that came later are lost, and their numbers are given again. So whoever follows what changes lists everything anew.
-/// - Contents that were named later are all that is left of that time. So none is deleted because nobody names it.
+/// - Later changes are lost and their numbers are reused, so change-feed clients must list their trees again.
+/// - Contents stored later are all that remains of that period, so no orphans are deleted.
 pub(super) fn begun_anew(
     since_ms: u64,
     random: &dyn Random,
@@ -31,11 +31,8 @@ fn unusable(error: RowsError) -> OpenError {
     OpenError::Database(format!("{error}{}", source.unwrap_or_default()))
 }
 
-/// Says in a database that it came back from a dump, before a filer works on it. Gives the backup that is kept from then on. To be called after
-/// each restore: no dump knows of the next.
-///
-/// # Errors
-/// See [`OpenError`].
+/// Marks a database as restored from a dump, and returns the id of the backup that is retained from then on.
+/// Call this after every restore and before any filer starts, because a dump cannot record its own restore.
 pub async fn note_restored(
     database: &Address,
     cluster: ClusterId,

@@ -1,4 +1,4 @@
-//! Shares between tenants: which there are, and what is made of the answer to a command about them.
+//! Lists shares between tenants and post-processes the replies to sharing commands.
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
@@ -13,7 +13,7 @@ use super::core::Core;
 use crate::store::Effort;
 
 impl Core {
-    /// A page of the shares of a caller's tenant, and whether there are more.
+    /// Returns a page of the shares of the caller's tenant, and whether there are more.
     pub async fn shares(
         &self,
         caller: Caller,
@@ -28,7 +28,7 @@ impl Core {
     }
 }
 
-/// A wrong password was counted, so its command took effect. Who sent it is refused all the same.
+/// Converts a wrong-password reply to an error. The command itself succeeds, so that the attempt is counted.
 pub(super) fn refused(answer: Answer) -> Result<Answer, Failure> {
     let Answer::Sharing(SharingAnswer::WrongPassword(left)) = answer else { return Ok(answer) };
     let text = match left {

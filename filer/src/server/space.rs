@@ -1,4 +1,5 @@
-//! The free-space reserve: commands that make the store grow are refused before the log or RocksDB meets a full disk.
+//! The free-space reserve. Commands that grow the store are refused before the log or RocksDB hits a full
+//! disk.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hay_common::disk::SharedDisk;
 use hay_common::error::{ErrorCode, Failure};
 
-/// Whether there is room to grow.
+/// Tracks whether free space is above the reserve.
 pub(crate) struct Reserve {
     disk: SharedDisk,
     dir: PathBuf,
@@ -19,12 +20,12 @@ impl Reserve {
         Self { disk, dir, reserve_bytes, full: AtomicBool::new(false) }
     }
 
-    /// Looks at the disk. Blocks.
+    /// Measures the free space, blocking the thread.
     pub fn look(&self) {
         let full = match self.disk.space(&self.dir) {
             Ok(space) => space.free < self.reserve_bytes,
             Err(error) => {
-                // Not knowing is no leave to fill the disk.
+                // Treat unknown free space as a full disk.
                 tracing::warn!(%error, dir = %self.dir.display(), "free space can't be told");
                 true
             }
@@ -42,7 +43,7 @@ impl Reserve {
         }
     }
 
-    /// Refuses what would grow.
+    /// Returns `storage_full` if free space was below the reserve at the last measurement.
     pub fn check(&self) -> Result<(), Failure> {
         if self.full.load(Ordering::Relaxed) {
             return Err(Failure::new(

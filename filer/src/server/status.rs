@@ -1,4 +1,4 @@
-//! How a filer fares, as others are told.
+//! A filer's readiness and status.
 
 use std::sync::atomic::Ordering;
 
@@ -9,10 +9,10 @@ use super::Filer;
 use super::log::Log;
 
 impl Filer {
-    /// Whether it does its part: leads, or follows and could take over.
+    /// Succeeds if the filer is the leader, or a follower that could take over.
     ///
     /// # Errors
-    /// Says why not, for people.
+    /// Returns a human-readable reason why it is not ready.
     pub fn ready(&self) -> Result<(), String> {
         let status = self.group_status();
         if let Log::Postgres(postgres) = &self.core.group {
@@ -30,12 +30,12 @@ impl Filer {
         }
     }
 
-    /// How its group fares, or the filers on its database.
+    /// Returns the status of the Raft group, or of the filers that share the database.
     pub fn group_status(&self) -> GroupStatus {
         self.core.group.status()
     }
 
-    /// What keeps the path index, as in the status.
+    /// Returns the name of the metadata engine, as shown in the status.
     pub(crate) fn path_index(&self) -> &'static str {
         match &self.core.group {
             Log::Group(_) => self.config.path_index_mode.as_str(),
@@ -72,7 +72,7 @@ fn part(status: &GroupStatus) -> Result<Part, String> {
     Ok(Part::Follows)
 }
 
-/// Why nobody leads, as far as one filer knows.
+/// Explains why there is no leader, from this filer's point of view.
 fn without_leader(status: &GroupStatus) -> String {
     let (answering, all) = status.voters_heard(HEARTBEAT_GONE);
     if answering * 2 > all {
@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    /// Member 1 of three, of which it has just heard so many others.
+    /// The status of member 1 of three, which has just heard from `others_heard` others.
     fn status(leader: Option<u64>, others_heard: usize) -> GroupStatus {
         let member = |id: u64| GroupMember {
             id: MemberId(id),

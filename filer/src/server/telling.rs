@@ -1,5 +1,5 @@
-//! Readings of other tenants' files on their way into the audit log. Those that come while a command is under way share the next one: each is told
-//! before its first byte goes out, and many readers cost little more than one.
+//! Batches the audit records of cross-tenant reads. Reads that arrive while a command is in flight share the
+//! next one. Each read is recorded before its first byte is sent, and many readers cost little more than one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use tokio::sync::{mpsc, oneshot};
 use super::core::Core;
 use crate::limits::{AUDIT_READS_TOGETHER_MAX, AUDIT_READS_WAITING_MAX};
 
-/// A reading, and who waits until it is told.
+/// A read to record, and the channel that wakes its reader.
 struct Waiting {
     tree: TenantId,
     read: ReadBy,
     told: oneshot::Sender<Result<(), Failure>>,
 }
 
-/// Readings that are to be told.
+/// The queue of reads to record.
 pub(crate) struct Telling {
     come: mpsc::Sender<Waiting>,
-    /// Taken by the one who tells them. When he ends it does, too: then nobody waits for an answer that never comes.
+    /// Taken by the background job and dropped when it ends, so that no reader waits forever.
     go: Mutex<Option<mpsc::Receiver<Waiting>>>,
 }
 
@@ -41,14 +41,14 @@ fn stopping() -> Failure {
 }
 
 impl Core {
-    /// Comes back when the log of `tree` tells of a reading.
+    /// Waits until the read is recorded in the audit log of `tree`.
     pub async fn tell_read(&self, tree: TenantId, read: ReadBy) -> Result<(), Failure> {
         let (told, answer) = oneshot::channel();
         self.auditing.telling.come.send(Waiting { tree, read, told }).await.map_err(|_| stopping())?;
         answer.await.map_err(|_| stopping())?
     }
 
-    /// Has the log of one tenant tell of readings in its tree.
+    /// Records a batch of reads in one tenant's audit log.
     async fn tell_together(&self, tree: TenantId, reads: Vec<ReadBy>) -> Result<(), Failure> {
         if self.does_since(READS_SINCE).await? {
             return self.propose(Op::NoteReads { tree, reads }).await.map(drop);
@@ -61,7 +61,7 @@ impl Core {
     }
 }
 
-/// Tells what comes, as long as the filer runs.
+/// Background job that records queued reads until the filer stops.
 pub(super) async fn attend(core: Arc<Core>) {
     let Some(mut go) = core.auditing.telling.go.lock().take() else { return };
     let mut some = Vec::new();
@@ -74,7 +74,7 @@ pub(super) async fn attend(core: Arc<Core>) {
         }
         let tell = async |(tree, (reads, waiting)): (TenantId, (Vec<ReadBy>, Vec<oneshot::Sender<_>>))| {
             let told = core.tell_together(tree, reads).await;
-            // Whoever does not wait any more needs no answer.
+            // Send errors are ignored: the reader has stopped waiting.
             waiting.into_iter().for_each(|one| drop(one.send(told.clone())));
         };
         join_all(trees.into_iter().map(tell)).await;

@@ -1,4 +1,4 @@
-//! A whole filer, with its log, through its handlers.
+//! Tests of a complete filer, including its log, through the gRPC handlers.
 
 mod group;
 
@@ -154,7 +154,7 @@ async fn a_file_is_put_found_and_removed_and_survives_a_restart() {
     )
     .await;
     let codes: Vec<_> = outcomes.iter().map(|o| code(&o.failure)).collect();
-    // The commands of a batch go side by side: "d" may come before "d/e/file".
+    // The commands of a batch run concurrently, so "d" may be applied before "d/e/file".
     assert!(matches!(codes[..2], [None, Some("is_directory")] | [Some("not_directory"), None]), "{codes:?}");
     assert_eq!(codes[2..], [Some("invalid_argument"), None]);
     let outcomes =
@@ -171,7 +171,7 @@ async fn a_file_is_put_found_and_removed_and_survives_a_restart() {
     assert_eq!(found.chunks[0].copy, Some(model::copy(103).into()));
     assert_eq!(code(&resolve(&filer, "z").await.failure), Some("is_directory"));
     assert_eq!(code(&resolve(&filer, "nothing").await.failure), Some("not_found"));
-    // Asked once more after the restart, it still acts once.
+    // A retry after the restart is still applied only once.
     let again =
         commit(&filer, vec![command(5, v1::command::Op::PutFile(put("z/file", with_copy(3, 103))))]).await;
     assert!(again[0].created && again[0].entry.is_some());
@@ -182,7 +182,7 @@ async fn a_file_is_put_found_and_removed_and_survives_a_restart() {
     let page = filer.list(Request::new(page)).await.unwrap().into_inner();
     assert!(page.entries.iter().all(|e| !e.path.starts_with(b"z")) && !page.more);
     let status = status(&filer).await;
-    // What was removed, and what came with the command that was refused.
+    // The delete queue holds the removed file's copy and that of the rejected command.
     assert!(status.ready && status.sessions == 1 && status.delete_queue == 2, "{status:?}");
     assert_eq!((status.durability.as_str(), status.path_index_mode.as_str()), ("sync", "rocksdb"));
     filer.shutdown().await.unwrap();
@@ -212,7 +212,7 @@ async fn a_begin_finishes_what_needs_no_bytes() {
     assert_eq!(finished.entry.unwrap().path, Bytes::from_static(b"b"));
     let finished = begin(put("c", v1::put_file::Content::Empty(v1::Empty {})), 3).await.unwrap();
     assert_eq!(finished.unwrap().entry.unwrap().size, 0);
-    // A gateway that lost an answer asks again: it gets the answer, not what its own put has made of the condition.
+    // A retry after a lost reply gets the stored reply, although its own put has made the precondition false.
     let only_new = v1::PutFile {
         condition: Some(v1::Condition { if_none_match_any: true, ..Default::default() }),
         ..put("e", without_copy(1))
@@ -276,7 +276,7 @@ async fn a_copy_that_is_reported_damaged_is_replaced_by_the_next_put() {
     filer.shutdown().await.unwrap();
 }
 
-/// Counts that are wrong must not make the filer write the log full.
+/// A wrong counter must not make the filer fill its log with commands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_drainer_rests_where_nothing_waits_though_something_is_counted() {
     let dir = tempfile::tempdir().unwrap();
@@ -284,7 +284,7 @@ async fn the_drainer_rests_where_nothing_waits_though_something_is_counted() {
     store::tests::miscount_draining(&dir.path().join("filer"));
     let filer = start(config(dir.path())).await;
     assert_eq!(status(&filer).await.manifests_draining, 1);
-    // Before, this never ended.
+    // Regression check: the drainer must terminate.
     tokio::time::timeout(Duration::from_secs(60), background::drain_all(&filer.core)).await.unwrap().unwrap();
     filer.shutdown().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! One after the other within each tenant, for commands of which each may hold up everybody.
+//! A per-tenant mutex for expensive commands, each of which can delay all others.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,22 +10,23 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::limits::RENAMES_WAITING_MAX;
 
-/// It is a tenant's turn for as long as this is held.
+/// A guard that holds a tenant's lock.
 pub(crate) type Turn = OwnedMutexGuard<()>;
 
-/// Whose turn it is, for each tenant that has one.
+/// The locks of the tenants that currently use one.
 #[derive(Default)]
 pub(crate) struct Turns(parking_lot::Mutex<HashMap<TenantId, Arc<Mutex<()>>>>);
 
 impl Turns {
-    /// Waits for the tenant's others, in the order in which they came.
+    /// Acquires the tenant's lock, in arrival order.
     ///
     /// # Errors
-    /// `overloaded` where too many of them wait already, or for so long that the caller would take the filer for silent.
+    /// Returns `overloaded` if too many commands are waiting, or if the wait is so long that the gateway
+    /// would consider the filer failed.
     pub async fn take(&self, tenant: TenantId) -> Result<Turn, Failure> {
         let turn = {
             let mut turns = self.0.lock();
-            // Whoever has a turn or waits for one holds on to it, too.
+            // Remove unused locks. Every holder and waiter has a reference.
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             let turn = turns.entry(tenant).or_default();
             if Arc::strong_count(turn) > RENAMES_WAITING_MAX {

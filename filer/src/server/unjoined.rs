@@ -1,7 +1,7 @@
-//! Copies that could not be joined, for whichever reason: a server is away, one of them is rotten, they are kept for different numbers of
-//! failures. To find out they are read on every server, so each is tried ever more seldom.
+//! Backoff for copies that could not be merged, for example because a server is down, a copy is corrupt, or
+//! their replica counts differ. Each attempt reads every replica, so retries become exponentially rarer.
 //!
-//! The leader alone remembers, in memory: the next one tries all of them once.
+//! The state is only in the leader's memory. A new leader tries all copies once.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,14 +13,14 @@ use hay_namespace::merge::Duplicates;
 use crate::limits::{MERGE_AGAIN_MAX, MERGE_EVERY, MERGE_UNJOINED_MAX};
 
 struct Tried {
-    /// Which copies there were: with another one it may go better.
+    /// A hash of the copies' ids. A different set of copies is retried immediately.
     copies: u64,
-    /// How long they wait, and until when.
+    /// The current backoff, which ends at `due`.
     wait: Duration,
     due: Duration,
 }
 
-/// See the module. Times are of one monotonic clock.
+/// The backoff state by content. All times are from one monotonic clock.
 #[derive(Default)]
 pub(in crate::server) struct Unjoined(HashMap<ContentHash, Tried>);
 
@@ -31,13 +31,13 @@ fn which(found: &Duplicates) -> u64 {
 }
 
 impl Unjoined {
-    /// Whether copies are to be tried now.
+    /// Returns true if the copies should be tried now.
     pub fn is_due(&self, found: &Duplicates, now: Duration) -> bool {
         let tried = self.0.get(&found.chunk.hash).filter(|tried| tried.copies == which(found));
         tried.is_none_or(|tried| tried.due <= now)
     }
 
-    /// They were tried in vain: from one time to the next they wait twice as long.
+    /// Records a failed attempt and doubles the backoff.
     pub fn note(&mut self, found: &Duplicates, now: Duration) {
         let copies = which(found);
         let before = self.0.get(&found.chunk.hash).filter(|tried| tried.copies == copies);
@@ -47,12 +47,12 @@ impl Unjoined {
         }
     }
 
-    /// Forgets those that nobody has found any more since they were due.
+    /// Removes entries that have long been due, whose duplicates no longer exist.
     pub fn tidy(&mut self, now: Duration) {
         self.0.retain(|_, tried| now < tried.due + MERGE_AGAIN_MAX);
     }
 
-    /// Whether there are more than can be remembered: those would be read each time.
+    /// Returns true if the map is full. Further contents would then be reread in every scan.
     pub fn is_full(&self) -> bool {
         self.0.len() >= MERGE_UNJOINED_MAX
     }

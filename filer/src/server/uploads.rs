@@ -1,4 +1,4 @@
-//! Uploads that take several requests: how far they are.
+//! Queries about the state of resumable uploads.
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
@@ -9,49 +9,48 @@ use hay_namespace::uploads::query::{ChunksPage, Found, Upload, chunks, find, lis
 use super::core::Core;
 use crate::store::Effort;
 
-/// What is asked.
+/// An upload query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asked {
-    /// How one is.
+    /// Returns the state of one upload.
     One(UploadId),
-    /// Which there are.
+    /// Lists the caller's uploads.
     List {
-        /// After this one.
+        /// The last upload of the previous page.
         after: Option<UploadId>,
-        /// At most so many.
+        /// Maximum page size.
         limit: usize,
     },
-    /// Which there are of everybody's.
+    /// Lists the uploads of all principals in the tree.
     All {
-        /// After this one, which he has begun.
+        /// The last upload of the previous page, with the principal that started it.
         after: Option<(PrincipalId, UploadId)>,
-        /// At most so many.
+        /// Maximum page size.
         limit: usize,
     },
-    /// What has come of one.
+    /// Lists the chunks that an upload has received.
     Chunks {
-        /// Which.
         upload: UploadId,
-        /// From this chunk on.
+        /// The first chunk number.
         from: u32,
-        /// Whether hashes and sizes are wanted.
+        /// Whether to include the chunks' hashes and sizes.
         with_chunks: bool,
     },
 }
 
-/// What is answered, in the same order.
+/// The reply to an upload query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
-    /// To [`Asked::One`].
+    /// The reply to [`Asked::One`].
     One(Found),
-    /// To [`Asked::List`] and [`Asked::All`], and whether there are more.
+    /// The reply to [`Asked::List`] and [`Asked::All`]: a page, and whether there are more.
     List(Vec<Upload>, bool),
-    /// To [`Asked::Chunks`].
+    /// The reply to [`Asked::Chunks`].
     Chunks(ChunksPage),
 }
 
 impl Core {
-    /// Answers a question in one snapshot.
+    /// Runs an upload query on one snapshot.
     pub async fn uploads(&self, caller: Caller, asked: Asked) -> Result<Told, Failure> {
         self.group.read_barrier().await?;
         let effort = if matches!(asked, Asked::One(_)) { Effort::Small } else { Effort::Large };
@@ -72,7 +71,7 @@ impl Core {
             .await;
         self.auditing.note(caller.token, (Deed::Read, ""), &told);
         if let Ok(Told::One(Found::Done(_))) = &told {
-            // Whoever hears it may remove what he has sent.
+            // The completion must be durable first, because the client may then delete its source data.
             self.group.settled().await?;
         }
         told

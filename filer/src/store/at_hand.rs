@@ -1,4 +1,4 @@
-//! Rows as queries and commands see them: those of the engine, and of some a copy at hand.
+//! The `Rows` views for queries and commands, which put row caches in front of the engine.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -13,10 +13,10 @@ use super::engine::{Moment, Tier};
 use super::tuples::{Few, few, show};
 use crate::limits::HOT_ROWS_MAX;
 
-/// Ranges of entries whose ends are remembered at once. A row that is written is compared with each.
+/// Maximum number of entry ranges whose last row is tracked. Every written row is compared with each of them.
 const BACKS_MAX: usize = 16;
 
-/// The rows at one moment, for a query.
+/// A query's view of one snapshot, with the shared row cache.
 pub(super) struct SnapshotRows<'d> {
     view: &'d View<'d>,
     moment: Moment<'d>,
@@ -27,14 +27,16 @@ impl<'d> SnapshotRows<'d> {
         Self { view, moment: view.db.moment(tier) }
     }
 
-    /// Rows of no one moment. What is at hand is used and kept as ever: as long as a pass stands, no row of that kind changes.
+    /// Creates a view without a snapshot. The cache is used and filled as usual, because no cached kind of
+    /// row changes while a pass is valid.
     pub fn passing(view: &'d View<'d>, tier: Tier) -> Self {
         Self { view, moment: view.db.passing(tier) }
     }
 }
 
 impl SnapshotRows<'_> {
-    /// A tuple of permissions, or what is known by a tenant's name. Most tuples that are looked for are not there.
+    /// Reads a permission tuple or a row keyed by tenant name. Absence is cached too, because most tuple
+    /// lookups find nothing.
     fn tuple(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         let View { known, pass, .. } = self.view;
         if let Some(value) = known.tuple(*pass, key) {
@@ -45,7 +47,7 @@ impl SnapshotRows<'_> {
         Ok(value)
     }
 
-    /// All tuples that name somebody, where they are few.
+    /// Returns all tuples of one subject, if they are few enough to cache.
     fn tuples(&self, range: &Range<Key>) -> Result<Few, RowsError> {
         let View { known, pass, .. } = self.view;
         if let Some(rows) = known.tuples(*pass, range) {
@@ -95,11 +97,11 @@ impl Rows for SnapshotRows<'_> {
     }
 }
 
-/// The rows as the one writer sees them, with those that most commands read kept at hand.
+/// The single writer's view of the latest rows, with a cache of those that most commands read.
 pub(super) struct WriterRows<'d> {
     latest: Moment<'d>,
     hot: &'d HotRows,
-    /// What was looked up before anybody asked. Nothing is written as long as this is there.
+    /// Prefetched rows. They stay valid because nothing is written while this view exists.
     ahead: RefCell<HashMap<Key, Option<Vec<u8>>>>,
 }
 
@@ -152,7 +154,7 @@ impl Rows for WriterRows<'_> {
     }
 }
 
-/// Rows that the writer has at hand: as they are in the database, because nobody else writes.
+/// The writer's private row cache. It always matches the database, because there is no other writer.
 #[derive(Default)]
 pub(super) struct HotRows {
     rows: RefCell<HashMap<Key, Vec<u8>>>,
@@ -172,13 +174,13 @@ impl HotRows {
     fn keep(&self, key: &[u8], value: &[u8]) {
         let mut rows = self.rows.borrow_mut();
         if rows.len() >= HOT_ROWS_MAX {
-            // The few that matter are back at once; no order of use is kept for the rest.
+            // The few hot rows return immediately, so there is no need to track recency.
             rows.clear();
         }
         rows.insert(key.to_vec(), value.to_vec());
     }
 
-    /// A change that was written.
+    /// Updates the cache after a change was written.
     pub fn changed(&self, key: &[u8], value: Option<&[u8]>) {
         if value.is_some() {
             self.fronts.came(key);
@@ -194,7 +196,7 @@ impl HotRows {
         }
     }
 
-    /// Forgets all: the database is another one, or what it holds is uncertain.
+    /// Empties the cache, after the database was replaced or its state became uncertain.
     pub fn clear(&self) {
         self.rows.borrow_mut().clear();
         self.fronts.0.borrow_mut().clear();
@@ -202,16 +204,16 @@ impl HotRows {
     }
 }
 
-/// For each queue a key before which it has no row.
+/// For each queue, a key before which the queue has no rows.
 ///
-/// Rows are taken from the front of a queue, and an engine passes over each removed row again until it has written its files anew. After a
-/// day of many uploads those are millions, for a look that finds nothing. The one writer has seen that they are gone, so it begins behind
-/// them.
+/// Rows are removed from the front of a queue, and the engine scans their tombstones until it compacts them.
+/// After a day of many uploads, a poll that finds nothing would scan millions. The single writer knows that
+/// those rows are gone and starts after them.
 #[derive(Default)]
 struct Fronts(RefCell<HashMap<u8, Key>>);
 
 impl Fronts {
-    /// Shows the rows of `range`, which begins in `queue`, and remembers where the first was.
+    /// Visits the rows of `range`, which starts in `queue`, and records the first row's key.
     fn walk(
         &self,
         queue: u8,
@@ -222,7 +224,7 @@ impl Fronts {
         let front = self.0.borrow().get(&queue).cloned().unwrap_or_else(|| vec![queue]);
         let goes_on_behind = range.end.as_slice() > [queue.saturating_add(1)].as_slice();
         if range.start > front || goes_on_behind {
-            // What is between the two was not looked at, or others are looked at, too.
+            // The range starts after the known front or extends past the queue, so the hint does not apply.
             return rows.walk(range, Order::Forward, visit);
         }
         if front >= range.end {
@@ -239,7 +241,7 @@ impl Fronts {
         walked
     }
 
-    /// A row was written.
+    /// Moves the front back if a row was written before it.
     fn came(&self, key: &[u8]) {
         if let Some(queue) = keys::queue(key)
             && let Some(front) = self.0.borrow_mut().get_mut(&queue)
@@ -250,15 +252,15 @@ impl Fronts {
     }
 }
 
-/// For ranges of entries, by their ends, a key from which on up to there no row is left.
+/// For each range of entries, identified by its end, a key from which the rest of the range has no rows.
 ///
-/// What is removed step by step goes from the last entry to the first. Each step would pass over all that the earlier ones have removed, as at the
-/// front of a queue.
+/// A batched removal deletes entries from last to first. Without this hint, each batch would scan the
+/// tombstones of all earlier batches, as at the front of a queue.
 #[derive(Default)]
 struct Backs(RefCell<HashMap<Key, Key>>);
 
 impl Backs {
-    /// Shows the rows of `range` from the last on, and remembers where that was.
+    /// Visits the rows of `range` in reverse and records the last row's position.
     fn walk(&self, rows: &dyn Rows, range: &Range<Key>, visit: &mut Visit<'_>) -> Result<(), RowsError> {
         let known = self.0.borrow().get(&range.end).cloned();
         let is_known = known.is_some();
@@ -273,13 +275,13 @@ impl Backs {
             stopped = step == Walk::Stop;
             Ok(step)
         });
-        // Who has seen all of it at once does not come back for more.
+        // A scan that finished the range in one call will not return, so it needs no hint.
         if (stopped || is_known)
             && let Some(back) = back.or(walked.is_ok().then_some(left.start))
         {
             let mut backs = self.0.borrow_mut();
             if !is_known && backs.len() >= BACKS_MAX {
-                // Those that matter are back after one walk.
+                // The ranges in use return after one scan.
                 backs.clear();
             }
             backs.insert(range.end.clone(), back);
@@ -287,7 +289,7 @@ impl Backs {
         walked
     }
 
-    /// A row was written.
+    /// Moves a hint forward if a row was written in its empty part.
     fn came(&self, key: &[u8]) {
         for (end, back) in self.0.borrow_mut().iter_mut() {
             if back.as_slice() <= key && key < end.as_slice() {
@@ -305,7 +307,7 @@ mod tests {
     use super::super::engine::{Blocks, Changes, Database, PathIndexMode};
     use super::*;
 
-    /// Files, directories and rows that are at hand or not, asked for in any order and more than once.
+    /// Prefetches cached, uncached and absent rows, out of order and with duplicates.
     #[test]
     fn rows_are_as_they_are_whether_or_not_they_were_looked_up_ahead() {
         let key = |n: u8| match n % 3 {
@@ -333,7 +335,7 @@ mod tests {
         }
     }
 
-    /// The keys that a walk shows whose visitor wants `most` rows and one more.
+    /// Returns the keys that a scan visits if it stops after `most + 1` rows.
     fn seen(most: usize, walk: &dyn Fn(&mut Visit<'_>) -> Result<(), RowsError>) -> Vec<Key> {
         let mut seen = Vec::new();
         walk(&mut |key, _| {
@@ -344,7 +346,7 @@ mod tests {
         seen
     }
 
-    /// Rows come and go anywhere, and ranges of any kind are looked at.
+    /// Inserts and removes random rows, and scans random ranges.
     #[test]
     fn a_queue_without_its_front_is_the_same_queue() {
         let random = SeededRandom::shared(3);
@@ -382,7 +384,7 @@ mod tests {
         assert!(shown > 1_000 && skipped > 1_000, "{shown} {skipped}");
     }
 
-    /// The same from the back, for more ranges than are remembered, some of which lie in others.
+    /// The same for reverse scans, with nested ranges and more of them than are tracked.
     #[test]
     fn entries_without_their_backs_are_the_same_entries() {
         let random = SeededRandom::shared(4);

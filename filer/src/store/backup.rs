@@ -1,4 +1,4 @@
-//! A backup is all rows of one moment in one file; and a filer's directory is made of one.
+//! Exports a snapshot's rows to a backup file, and restores a filer's directory from one.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -21,24 +21,25 @@ use super::layout::{LayoutError, sync_tree};
 use super::machine::snapshot_of;
 use super::{OpenStoreError, open};
 
-/// Bytes of cache while a directory is made.
+/// Size of the block cache during a restore.
 const CACHE_BYTES: usize = 32 << 20;
-/// Bytes of rows that are written at once.
+/// Bytes of rows per write batch.
 const WRITTEN_AT_ONCE_BYTES: usize = 1 << 20;
 
-/// A file of rows.
+/// The description of an export file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exported {
-    /// Its bytes.
+    /// The file's length.
     pub bytes: u64,
-    /// Their SHA-256.
+    /// The file's SHA-256.
     pub digest: [u8; 32],
 }
 
-/// Says before each piece whether there is still room for it: the log and the engine are on the same disk.
+/// A free-space check that runs before each write, because the export shares a disk with the log and the
+/// engine.
 pub type Room<'r> = dyn Fn() -> io::Result<()> + 'r;
 
-/// Sums up what is written through it.
+/// A writer that checks free space, and counts and hashes the bytes.
 struct Summed<'r, W> {
     to: W,
     room: &'r Room<'r>,
@@ -60,10 +61,7 @@ impl<W: Write> Write for Summed<'_, W> {
     }
 }
 
-/// Writes all rows of a snapshot's directory into the new file `to`, durably. Blocks.
-///
-/// # Errors
-/// What the engine or the disk says.
+/// Durably exports all rows of a snapshot directory to the new file `to`, blocking the thread.
 pub fn export(snapshot: &Path, to: &Path, room: &Room<'_>) -> Result<Exported, EngineError> {
     let there = |mode: &PathIndexMode| snapshot.join(snapshot_of(*mode)).exists();
     let Some(mode) = PathIndexMode::ALL.into_iter().find(there) else {
@@ -74,15 +72,12 @@ pub fn export(snapshot: &Path, to: &Path, room: &Room<'_>) -> Result<Exported, E
         return export_rows(&Database::open_to_read(mode, &from)?.latest(), to, room);
     }
     let mut writer = begin(to, room)?;
-    // Row by row: all of them are in memory once already.
+    // Stream the file, because the running engine already holds all rows in memory.
     read_rows(&from.join(ROWS_FILE), &mut |key, value| Ok(writer.push(key, value)?))?;
     end(writer)
 }
 
-/// Writes all rows into the new file `to`, durably. Blocks.
-///
-/// # Errors
-/// What the engine or the disk says.
+/// Durably exports all rows to the new file `to`, blocking the thread.
 pub(crate) fn export_rows(rows: &dyn Rows, to: &Path, room: &Room<'_>) -> Result<Exported, EngineError> {
     let mut writer = begin(to, room)?;
     let mut failed = None;
@@ -91,7 +86,8 @@ pub(crate) fn export_rows(rows: &dyn Rows, to: &Path, room: &Room<'_>) -> Result
         Ok(if failed.is_none() { Walk::On } else { Walk::Stop })
     })?;
     match failed {
-        // As it is, and not as a failure of the engine: people have to hear that the disk is full.
+        // Return the I/O error itself instead of an engine error, so that the operator sees that the disk is
+        // full.
         Some(error) => Err(error.into()),
         None => end(writer),
     }
@@ -110,41 +106,38 @@ fn end(writer: ToFile<'_>) -> Result<Exported, EngineError> {
     Ok(Exported { bytes, digest: sum.finalize().into() })
 }
 
-/// What is restored, and how.
+/// The parameters of a restore.
 #[derive(Debug, Clone)]
 pub struct Restore {
-    /// The file of rows.
+    /// The export file.
     pub rows: PathBuf,
-    /// The backup that it is of.
+    /// The id of the backup in that file.
     pub backup: BackupId,
-    /// The filer's own directory. Made; it must not be there.
+    /// The filer's directory to create. It must not exist.
     pub dir: PathBuf,
-    /// In which engine.
+    /// The engine to restore into.
     pub mode: PathIndexMode,
-    /// Of which cluster.
     pub cluster: ClusterId,
-    /// Random.
+    /// A random number that invalidates earlier change-feed cursors.
     pub incarnation: u128,
 }
 
-/// Why nothing was restored. The directory is not there then.
+/// Why a restore failed. The directory is not created in that case.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Something is there.
+    /// The directory already exists.
     #[error("{} is there already: what is restored goes into a new directory", .0.display())]
     NotNew(PathBuf),
-    /// The directory of the metadata.
+    /// The metadata store could not be created.
     #[error(transparent)]
     Store(#[from] OpenStoreError),
-    /// That of the log, or the rows.
+    /// The log could not be created, or the rows could not be loaded.
     #[error(transparent)]
     Group(#[from] hay_consensus::StartError),
 }
 
-/// Makes a filer's directory of a backup. It starts as the only one of its group. Blocks; `progress` is told how many rows came.
-///
-/// # Errors
-/// See [`RestoreError`].
+/// Creates a filer's directory from a backup, as a Raft group of one. Blocks the thread, and calls `progress`
+/// with the row count of each batch.
 pub fn restore(
     wanted: &Restore,
     disk: &SharedDisk,
@@ -158,14 +151,14 @@ pub fn restore(
         let path = path.to_owned();
         move |source| OpenStoreError::from(LayoutError::Io { what, path, source })
     };
-    // It has another name until all is there: a part of it would start as a new filer, which knows of no file.
+    // Build under a temporary name. A partial directory would start as a new, empty filer.
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(".restoring");
     let part = dir.with_file_name(name);
     if part.exists() {
         fs::remove_dir_all(&part).map_err(io("remove", &part))?;
     }
-    // Empty: the first start takes the snapshot over, as one does that was sent to it.
+    // Create an empty store. The first start installs the snapshot as if a leader had sent it.
     drop(open(&part, *mode, CACHE_BYTES, disk.clone())?);
     let config = GroupConfig::sole("filer", part.join("raft"), wanted.cluster);
     begin_with(&config, disk, |state| fill(wanted, &state.join(snapshot_of(*mode)), state, progress))?;
@@ -202,7 +195,7 @@ fn fill(wanted: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)
     }
     let row = RestoredRow { backup: wanted.backup, incarnation: wanted.incarnation };
     changes.insert(keys::restored(), Some(row.encode()));
-    // A database of several filers has its own.
+    // A backup from PostgreSQL has no format row, because the database versions its own schema.
     changes.insert(keys::format(), Some(FormatRow { version: FORMAT_VERSION }.encode()));
     progress(changes.len() as u64);
     db.write(&changes).and_then(|()| db.flush()).map_err(StateError::Engine)?;
@@ -210,9 +203,10 @@ fn fill(wanted: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)
     sync_tree(state).map_err(|error| StateError::Engine(error.into()))
 }
 
-/// A row as it is after a restore; `None`: it is left out.
+/// Returns a row's value after a restore, or `None` to omit the row.
 fn restored(wanted: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-    // What was applied is of another log; and nobody may go on in a session whose last commands are not known here.
+    // The applied position belongs to another log. Sessions must not continue, because their last commands
+    // are missing here.
     const LEFT_OUT: [Family; 5] =
         [Family::Applied, Family::Restored, Family::Session, Family::SessionExpiry, Family::Answer];
     let of = |family: Family| key.first() == Some(&(family as u8));
@@ -234,7 +228,7 @@ fn restored(wanted: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>
     }
     let source: Key = keys::backup(wanted.backup);
     if key == source {
-        // Until somebody has seen that all is well: what was stored since then nobody names any more.
+        // Keep the backup until an operator releases it, because contents stored after it have no metadata.
         let row = BackupRow { expires_ms: None, ..BackupRow::decode(value).map_err(corrupt)? };
         return Ok(Some(row.encode()));
     }

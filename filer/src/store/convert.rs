@@ -1,7 +1,8 @@
-//! Brings the metadata of a filer that does not run into another engine.
+//! Offline conversion of a filer's metadata to another embedded engine.
 //!
-//! The rows are copied into a database beside the one in use. It takes that one's place only after it was opened anew and found to
-//! hold the same rows; until then nothing of the old one changes. Where that was cut off, the next try goes on.
+//! The rows are copied to a new database next to the current one. The copy replaces the original only after
+//! it has been reopened and found to hold the same rows, and the original is unchanged until then. An
+//! interrupted conversion resumes.
 
 use std::path::{Path, PathBuf};
 
@@ -13,43 +14,43 @@ use sha2::{Digest, Sha256};
 use super::engine::{Blocks, Database, EngineError, PathIndexMode, copy_rows, everything};
 use super::layout::{Layout, LayoutError};
 
-/// Bytes of cache while rows are copied.
+/// Size of the block cache during a conversion.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// Why the metadata stayed as they were.
+/// Why a conversion failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
-    /// The directory.
+    /// The directory layout could not be read or changed.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// There is none.
+    /// The directory holds no metadata.
     #[error("{dir} holds no metadata of a filer", dir = .0.display())]
     Nothing(PathBuf),
-    /// A filer works there, or another conversion.
+    /// A filer or another conversion holds the directory lock.
     #[error("{dir} is in use: stop the filer first", dir = .0.display())]
     InUse(PathBuf),
-    /// It is not where the caller thinks.
+    /// The metadata is not in the expected source engine.
     #[error("the metadata in {dir} is in {found}, not in {wanted}", dir = dir.display())]
     From {
         /// The filer's directory.
         dir: PathBuf,
-        /// The engine that it is in.
+        /// The actual engine.
         found: PathIndexMode,
-        /// The one that was named.
+        /// The engine that the caller named.
         wanted: PathIndexMode,
     },
-    /// An engine.
+    /// An engine operation failed.
     #[error("{what} {path}", path = path.display())]
     Engine {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// To which database.
+        /// The database's directory.
         path: PathBuf,
-        /// In the engine's words.
+        /// The engine's error.
         #[source]
         source: EngineError,
     },
-    /// The copy is not the same.
+    /// The copy differs from the source.
     #[error("the copy in {mode} holds other rows than the metadata in {dir}: it was removed", dir = dir.display())]
     Different {
         /// The filer's directory.
@@ -59,41 +60,41 @@ pub enum ConvertError {
     },
 }
 
-/// All rows of a database, summed up.
+/// A summary of all rows in a database, for comparing copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
-    /// How many there are.
+    /// Number of rows.
     pub rows: u64,
-    /// Bytes of their keys and values.
+    /// Total size of the keys and values.
     pub bytes: u64,
-    /// SHA-256 over them, in their order.
+    /// SHA-256 of the rows in key order.
     pub digest: [u8; 32],
 }
 
-/// What was done.
+/// The result of a conversion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Converted {
-    /// The engine it was in.
+    /// The previous engine.
     pub from: PathIndexMode,
-    /// The one it is in.
+    /// The current engine.
     pub to: PathIndexMode,
-    /// What both hold; `None` where there was nothing to do.
+    /// The summary of the copied rows, or `None` if no conversion was needed.
     pub content: Option<Content>,
 }
 
-/// How far it is.
+/// A progress report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Rows that were copied.
+    /// This many more rows were copied.
     Copied(u64),
-    /// Rows that were read to compare.
+    /// This many more rows were read for comparison.
     Compared(u64),
 }
 
-/// Brings the metadata in `dir` from engine `from` (any where it is `None`) into `to`.
+/// Converts the metadata in `dir` to the engine `to`. If `from` is given, it must be the current engine.
 ///
 /// # Errors
-/// See [`ConvertError`]. The metadata is as it was then, in its old engine.
+/// See [`ConvertError`]. The metadata is then unchanged and still in its old engine.
 pub fn convert(
     dir: &Path,
     from: Option<PathIndexMode>,
@@ -105,10 +106,10 @@ pub fn convert(
     let current = || layout.current(disk.as_ref())?.ok_or_else(|| ConvertError::Nothing(dir.to_owned()));
     current()?;
     let _lock = layout.lock(disk.as_ref())?.ok_or_else(|| ConvertError::InUse(dir.to_owned()))?;
-    // Only now: a filer that was just ending may have taken a snapshot.
+    // Read again under the lock: a filer that was just stopping may have installed a snapshot.
     let (number, found) = current()?;
     if let Some(wanted) = from.filter(|wanted| *wanted != found) {
-        // What was done before may be asked for again.
+        // Repeating a completed conversion is not an error.
         if found != to {
             return Err(ConvertError::From { dir: dir.to_owned(), found, wanted });
         }
@@ -126,14 +127,14 @@ pub fn convert(
     begin(&layout, disk, &source, to, &new).map_err(failed("make", &new))?;
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;
     let rows = |error: RowsError| EngineError::from(error);
-    // Rows are written in their order, and a crash leaves the first of them.
+    // Rows are written in key order, so a crash leaves a prefix and the copy can resume after its last key.
     let last = first(&target.latest(), &everything(), Order::Reverse).map_err(rows);
     let last = last.map_err(failed("read", &new))?.map(|(key, _)| key);
     copy_rows(&source, &target, last, &mut |rows| progress(Step::Copied(rows)))
         .map_err(|error| failed("copy", &old)(error.into()))?;
     target.flush().map_err(failed("sync", &new))?;
     drop(target);
-    // As the next start will see it.
+    // Reopen the copy to verify what the next start will see.
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;
     let mut sum = |db: &Database| content(db, &mut |rows| progress(Step::Compared(rows)));
     let held = sum(&source).map_err(|error| failed("read", &old)(error.into()))?;
@@ -148,7 +149,8 @@ pub fn convert(
     Ok(Converted { from: found, to, content: Some(held) })
 }
 
-/// Names in the directory of a copy what it is made of. Another one, whatever it is, is removed.
+/// Records the target engine and the source's applied position. A partial copy made for any other pair is
+/// removed.
 fn begin(
     layout: &Layout,
     disk: &SharedDisk,
@@ -166,7 +168,7 @@ fn begin(
     Ok(atomic_publish(disk.as_ref(), &path, sign.as_bytes())?)
 }
 
-/// Sums up rows, one after the other.
+/// Computes a `Content` summary incrementally.
 #[derive(Default)]
 pub(crate) struct Sum {
     hash: Sha256,
@@ -185,13 +187,13 @@ impl Sum {
         self.rows += 1;
     }
 
-    /// What they are together.
+    /// Returns the summary.
     pub fn end(self) -> Content {
         Content { rows: self.rows, bytes: self.bytes, digest: self.hash.finalize().into() }
     }
 }
 
-/// Sums up all rows.
+/// Returns the summary of all rows in `db`.
 pub(super) fn content(db: &Database, progress: &mut dyn FnMut(u64)) -> Result<Content, RowsError> {
     let mut sum = Sum::default();
     db.latest().walk(&everything(), Order::Forward, &mut |key, value| {

@@ -1,4 +1,4 @@
-//! Hostile text, and a database that goes away.
+//! Tests with SQL injection attempts and database failures.
 
 use hay_common::ids::{EntryId, PrincipalId};
 use hay_namespace::query::{self, ListQuery, WantedChunks};
@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// Texts that would do something if they ever stood in a statement.
+/// Strings that would have an effect if they were ever interpolated into SQL.
 const HOSTILE: [&str; 7] = [
     "'; DROP TABLE files; --",
     "x') ON CONFLICT DO NOTHING; DELETE FROM tenants; --",
@@ -107,7 +107,7 @@ fn a_query_that_passes_over_a_lost_connection_is_asked_again() {
                 "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";
             server.ask(database, &format!("SELECT pg_terminate_backend(pid) {others}"));
         }
-        // As where several are asked for at once, and each has an answer of its own.
+        // Swallow the error, like a batch that has one result per item.
         Ok(rows.get(&keys::log_time()).is_ok())
     });
     assert_eq!((could_read.unwrap(), looks.get()), (true, 2));
@@ -131,7 +131,7 @@ fn a_database_that_dies_in_the_middle_of_transactions_loses_nothing_and_does_not
                 let postgres = postgres.clone();
                 let action = Action::PutFile(put(&format!("r{round}/{n}"), with_copy(n, u128::from(n))));
                 runtime().spawn(async move {
-                    // As the gateway does: the same command, until somebody says what became of it.
+                    // Like a gateway, resend the same command until it has a definite result.
                     loop {
                         match postgres.propose(client(n, action.clone())).await {
                             Ok(reply) => return reply,
@@ -155,7 +155,7 @@ fn a_database_that_dies_in_the_middle_of_transactions_loses_nothing_and_does_not
         let replies = runtime().block_on(futures::future::join_all(work));
         println!("round {round}: killed after {before} of 300 commands");
         for reply in replies {
-            // Had one acted twice, the file would have been there the second time.
+            // A command applied twice would have found the file already there.
             let reply = reply.unwrap();
             assert!(matches!(reply, Reply::Client(Ok(Answer::Put { created: true, .. }))), "{reply:?}");
         }
@@ -186,12 +186,13 @@ fn a_query_that_panics_leaves_no_open_transaction_to_the_next() {
         assert_eq!(panics.await.unwrap_err().code, ErrorCode::Internal);
         let action = Action::PutFile(put("f", with_copy(1, 1)));
         assert!(matches!(elsewhere.propose(client(1, action)).await, Ok(Reply::Client(Ok(_)))));
-        // The only connection that there is was given back, or is gone: within the old transaction nothing new is seen.
+        // The only connection must have been closed. Inside the old transaction, the new file would be
+        // invisible.
         assert!(here.query(is_there).await.unwrap());
     });
 }
 
-/// A filer on a database that has a standby confirm what is committed.
+/// A filer on a database whose commits can be made to wait for a synchronous standby.
 struct Confirmed {
     server: Server,
     database: String,
@@ -222,25 +223,25 @@ impl Confirmed {
         self.ask("SELECT pg_reload_conf()");
     }
 
-    /// Those of the database's processes that wait for a standby, a line each.
+    /// Returns the ids of the backends that are waiting for a standby, one per line.
     fn waiting(&self) -> String {
         self.ask("SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
     }
 
-    /// Has a put wait for a standby that never comes, and a process of the database with it.
+    /// Starts a put that waits for a nonexistent standby. Returns its task and the id of its backend.
     fn put_for_nobody(&self) -> (JoinHandle<Result<Reply, Failure>>, String) {
         self.wait_for_nobody(|n| {
             client(n, Action::PutFile(put(&format!("f{n}"), with_copy(n, u128::from(n)))))
         })
     }
 
-    /// The same with the first of these commands that does.
+    /// Sends `command` repeatedly until one waits for a nonexistent standby.
     fn wait_for_nobody(
         &self,
         command: impl Fn(u64) -> Proposal,
     ) -> (JoinHandle<Result<Reply, Failure>>, String) {
         self.set_standbys("nobody");
-        // The database takes a moment to know of it: until then commands are through at once.
+        // The setting takes a moment to apply. Until then, commands complete immediately.
         let waits = (1..).find_map(|n| {
             let (filer, command) = (self.filer.clone(), command(n));
             let pending = runtime().spawn(async move { filer.propose(command).await });
@@ -256,7 +257,7 @@ impl Confirmed {
         waits.unwrap()
     }
 
-    /// Has somebody ask whether all that could be seen lasts. He waits as the `place`th.
+    /// Calls `settled` and returns once `place` backends are waiting for the standby.
     fn settle(&self, place: usize) -> JoinHandle<Result<(), Failure>> {
         let filer = self.filer.clone();
         let settled = runtime().spawn(async move { filer.settled().await });
@@ -268,20 +269,20 @@ impl Confirmed {
     }
 }
 
-/// The first time is committed, and its connection is cut while it waits for a standby that never comes.
+/// The first attempt commits locally, and its connection is terminated while it waits for the standby.
 #[test]
 fn a_repeated_command_is_answered_once_the_standby_has_the_first() {
     let confirmed = Confirmed::new();
     let (pending, first) = confirmed.put_for_nobody();
     confirmed.ask(&format!("SELECT pg_terminate_backend({first})"));
-    // The filer asks again by itself, and finds the answer.
+    // The filer retries and finds the stored reply.
     let mut second = confirmed.waiting();
     while !pending.is_finished() && (second.is_empty() || second == first) {
         std::thread::sleep(Duration::from_millis(5));
         second = confirmed.waiting();
     }
     assert!(!pending.is_finished(), "nobody but the first database has what was acknowledged");
-    // So does who only looks whether it was answered before.
+    // A caller that only looks up a stored reply must wait too.
     let settled = confirmed.settle(2);
     confirmed.set_standbys("");
     runtime().block_on(settled).unwrap().unwrap();
@@ -289,7 +290,8 @@ fn a_repeated_command_is_answered_once_the_standby_has_the_first() {
     assert!(matches!(reply, Ok(Reply::Client(Ok(Answer::Put { created: true, .. })))), "{reply:?}");
 }
 
-/// Before, each renewal waited too, and left its connection to others when it was given up: soon no query had one.
+/// Regression test: renewals that waited for the standby returned busy connections to the pool when they
+/// timed out, which starved queries.
 #[test]
 fn while_a_standby_is_away_filers_are_seen_and_nobody_gets_a_connection_that_waits() {
     let confirmed = Confirmed::new();
@@ -310,7 +312,8 @@ fn while_a_standby_is_away_filers_are_seen_and_nobody_gets_a_connection_that_wai
     runtime().block_on(pending).unwrap().unwrap();
 }
 
-/// Before, no filer was seen any more: what the background does kept the lease's row locked, and everybody's renewal waited for that.
+/// Regression test: a background transaction that kept the lease row locked blocked the renewals of all
+/// filers.
 #[test]
 fn while_the_background_waits_for_a_standby_leases_are_renewed_and_none_is_taken_over() {
     let confirmed = Confirmed::new();
@@ -336,7 +339,7 @@ fn while_the_background_waits_for_a_standby_leases_are_renewed_and_none_is_taken
         let (held, standing) = runtime().block_on(renewing).unwrap().unwrap();
         assert_eq!((held, standing.leader), (expected, Some(leader.member())));
     }
-    // The leader falls silent, and what it began is not over.
+    // The leader's lease expires while its transaction is still open.
     confirmed.ask("SET synchronous_commit = local; UPDATE leases SET ends_at = 'epoch'");
     let taking = renew(&other);
     assert!(!taking.is_finished(), "two filers do the background's work");

@@ -1,4 +1,4 @@
-//! The same histories as for every other engine, and what only a database can do to them.
+//! Runs the test histories of the other engines on PostgreSQL, plus tests specific to a shared database.
 
 mod faults;
 mod plans;
@@ -31,7 +31,8 @@ fn deps() -> (SharedClock, SharedRandom) {
     (SystemClock::shared(), SystemRandom::shared().unwrap())
 }
 
-/// A filer's view of the database at `url`. `is_distributed`: as on Citus, where tables are not partitioned and nobody runs beside others.
+/// Opens the database at `url` as a filer. `is_distributed` imitates Citus: tables are not partitioned and
+/// all writes are exclusive.
 async fn opened(url: &str, is_distributed: bool) -> Arc<Postgres> {
     let address = Address::parse(url, None).unwrap();
     let client = address.connect().await.unwrap();
@@ -43,9 +44,9 @@ async fn opened(url: &str, is_distributed: bool) -> Arc<Postgres> {
 #[derive(Debug, Clone, Copy)]
 struct How {
     is_distributed: bool,
-    /// As if others ran beside them.
+    /// Run client commands in a lane, as if concurrently with others.
     beside: bool,
-    /// Those that come together in one transaction.
+    /// Apply each batch in one transaction.
     together: bool,
 }
 
@@ -247,7 +248,7 @@ fn tables_are_made_once_and_those_of_a_newer_program_are_left_alone() {
     runtime().block_on(async {
         let opening_of = |cluster| Postgres::open(&address, cluster, Durability::Async, "here:1", deps());
         let opening = || opening_of(CLUSTER);
-        // Those that start together wait for each other.
+        // Filers that start together take turns migrating.
         let (one, other) = futures::join!(opening(), opening());
         assert!(one.is_ok() && other.is_ok());
         let foreign = opening_of(ClusterId::from_random(6)).await;

@@ -1,4 +1,4 @@
-//! How the database finds things, and how it is reached.
+//! Tests of query plans, TLS and connection settings.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::postgres::statements::Statement;
 use crate::postgres::tables::table_of;
 
-/// The plan of a statement with these values, a line each.
+/// Returns the lines of a statement's query plan.
 async fn plan(
     link: &deadpool_postgres::ClientWrapper,
     sql: &str,
@@ -41,7 +41,7 @@ fn a_path_and_a_listing_look_into_one_partition_and_what_is_shared_into_the_gin_
             assert_eq!(partitions.len(), 1, "{sql}: {plan:#?}");
             assert!(!plan.iter().any(|line| line.contains("Seq Scan") || line.contains("Sort ")), "{plan:#?}");
         }
-        // An empty table would be read whole, and sorted.
+        // For an empty table, the planner would otherwise choose a full scan and a sort.
         link.batch_execute("SET enable_seqscan = off; SET enable_bitmapscan = off").await.unwrap();
         let next = plan(&link, shared::NEXT_COPIES, &[&b"a".as_slice(), &tenant().0, &100i64]).await;
         link.batch_execute("RESET enable_seqscan; RESET enable_bitmapscan").await.unwrap();
@@ -68,7 +68,7 @@ fn with_tls_the_database_has_to_be_vouched_for() {
         let link = trusted.connect().await.unwrap();
         let asked = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         assert!(link.query_one(asked, &[]).await.unwrap().get::<_, bool>(0));
-        // Nobody whom the system trusts has signed it; and a system may trust nobody.
+        // No system root has signed the certificate, and the system may have no roots at all.
         match Address::parse(&url, None) {
             Ok(unknown) => assert!(unknown.connect().await.is_err()),
             Err(error) => assert!(matches!(error, AddressError::NoRoots), "{error}"),
@@ -78,7 +78,8 @@ fn with_tls_the_database_has_to_be_vouched_for() {
     });
 }
 
-/// With an answer on its way to a machine that is gone it would wait for a quarter of an hour, and keep its locks.
+/// By default, with a reply unacknowledged by a dead machine, the database would hold its locks for 15
+/// minutes.
 #[test]
 fn the_database_gives_up_a_filer_that_takes_no_answer() {
     let (_server, port, _) = Server::start_with_tls();

@@ -1,4 +1,4 @@
-//! Several filers on one database.
+//! Tests with several filers on one database.
 
 mod races;
 
@@ -39,7 +39,7 @@ fn audited(postgres: &Arc<Postgres>, url: &str) -> Counters {
     audit(&Stored { url: url.to_owned(), how, postgres: postgres.clone(), applied: 0 })
 }
 
-/// Filers that share a database, with tenants and a session that all of them use.
+/// Opens `count` filers on one database, and creates tenants and one shared session.
 async fn filers(url: &str, count: usize) -> Vec<Arc<Postgres>> {
     let mut filers = Vec::new();
     for _ in 0..count {
@@ -60,7 +60,7 @@ fn commands_of_many_tenants_by_several_filers_are_all_applied_and_every_count_is
         let filers = filers(&url, 3).await;
         let work = (1..=600u64).map(|n| {
             let (filer, tenant) = (filers[n as usize % 3].clone(), (n / 3) as u8 % TENANTS);
-            // Few paths and contents, so that they replace and share what others have.
+            // Use few paths and contents, so that commands replace files and share contents.
             let path = format!("d{}/f{}", n % 3, n % 11);
             let action = match n % 5 {
                 0 => delete(&path, false),
@@ -70,7 +70,7 @@ fn commands_of_many_tenants_by_several_filers_are_all_applied_and_every_count_is
                 let proposal = client(tenant, 9, n, action);
                 let first = filer.propose(proposal.clone()).await.unwrap();
                 if n % 7 == 0 {
-                    // Its answer was lost.
+                    // Retry as if the reply had been lost.
                     let Reply::Client(first) = &first else { panic!("{first:?}") };
                     let again = filer.propose(proposal).await.unwrap();
                     assert!(first.is_err() || again == Reply::Client(first.clone()), "{again:?}");
@@ -88,7 +88,7 @@ fn commands_of_many_tenants_by_several_filers_are_all_applied_and_every_count_is
     assert!(counters.references > 0 && counters.sessions == 1);
 }
 
-/// Transactions that overlap find the same last answer of a session, and the same one leaves its window.
+/// Overlapping transactions see the same newest reply of a session, so both delete the same old one.
 #[test]
 fn an_answer_that_another_transaction_removes_as_well_is_no_conflict() {
     let server = Server::shared();
@@ -153,7 +153,7 @@ fn one_filer_does_the_background_and_another_takes_over() {
         let mut tasks = Vec::new();
         for (filer, stop) in filers.iter().zip(&stops) {
             tasks.push(tokio::spawn(filer.clone().attend(stop.subscribe())));
-            // So that the first is first.
+            // Make sure that the first filer gets the lease.
             filers[0].leading().wait_for(Option::is_some).await.unwrap();
         }
         assert!(matches!(filers[0].propose(tick()).await, Ok(Reply::Ticked { .. })));
@@ -162,7 +162,7 @@ fn one_filer_does_the_background_and_another_takes_over() {
         stops[0].send_replace(true);
         filers[1].leading().wait_for(Option::is_some).await.unwrap();
         assert!(matches!(filers[1].propose(tick()).await, Ok(Reply::Ticked { .. })));
-        // What it had begun before is not done any more.
+        // A command with the old fencing token is rejected.
         let asked = [Asked { proposal: tick(), tenant: None }].into();
         let late = filers[0].apply(asked, Turn::Alone, Some(old)).await;
         assert_eq!(late.unwrap_err().code, ErrorCode::NotLeader);
@@ -171,7 +171,7 @@ fn one_filer_does_the_background_and_another_takes_over() {
     });
 }
 
-/// It sees rows as they were when it first looked, those of the lease as well.
+/// A transaction reads from its initial snapshot, which includes the old lease row.
 #[test]
 fn a_transaction_that_began_before_the_lease_was_taken_over_can_not_show_it() {
     let server = Server::shared();
@@ -199,7 +199,7 @@ fn a_transaction_that_began_before_the_lease_was_taken_over_can_not_show_it() {
     });
 }
 
-/// Before, whatever the background carried over had the database for itself.
+/// Regression test: moving the rows of a pending rename must not take the exclusive lock.
 #[test]
 fn a_large_directory_is_carried_over_beside_the_commands_of_other_tenants() {
     let url = Server::shared().database();
@@ -224,7 +224,7 @@ fn a_large_directory_is_carried_over_beside_the_commands_of_other_tenants() {
         let renamed = filers[0].propose(client(1, 9, 4, Action::Rename(rename))).await.unwrap();
         assert!(matches!(renamed, Reply::Client(Ok(Answer::Renamed { .. }))), "{renamed:?}");
         let id = |tenant: u8| TenantId::from_random(u128::from(tenant) + 1000);
-        // A transaction of another tenant, which has not ended yet.
+        // Simulate an open transaction of another tenant.
         let other = Address::parse(&url, None).unwrap().connect().await.unwrap();
         other.batch_execute(&Turn::of(id(2)).lock()).await.unwrap();
         let op = Op::Carry { tenant: id(1), entries: 10 };
@@ -237,7 +237,8 @@ fn a_large_directory_is_carried_over_beside_the_commands_of_other_tenants() {
     audited(&opened_again(&url), &url);
 }
 
-/// Before, each of them ran alone: a client who was refused again and again held up everybody.
+/// Regression test: if rejected commands ran exclusively, one repeatedly rejected client would block all
+/// others.
 #[test]
 fn a_command_that_is_refused_with_what_was_stored_for_it_runs_beside_those_of_other_tenants() {
     let url = Server::shared().database();
@@ -250,7 +251,7 @@ fn a_command_that_is_refused_with_what_was_stored_for_it_runs_beside_those_of_ot
         let agree = Op::AgreeOn { version: STATE_VERSION };
         filers[0].propose(Proposal { wall_ms: START_MS, op: agree }).await.unwrap();
         filers[0].propose(client(1, 9, 1, Action::PutFile(put("a", NewContent::Empty)))).await.unwrap();
-        // A transaction of another tenant, which has not ended yet.
+        // Simulate an open transaction of another tenant.
         let other = Address::parse(&url, None).unwrap().connect().await.unwrap();
         other.batch_execute(&Turn::of(TenantId::from_random(1002)).lock()).await.unwrap();
         for _ in 0..2 {
@@ -337,7 +338,7 @@ fn the_index_of_shared_contents_is_deployed_filled_written_and_read() {
         let filer = &filers[0];
         let index = SharedContent::at(&database, CLUSTER).await.unwrap();
         let mut sequence = 0;
-        // Some tenants store one content each for themselves, and the merger joins their copies.
+        // Each tenant stores its own copy of the content, and the copies are then merged.
         let mut share = async |content: u64, tenants: &[u8]| {
             let id = |tenant: u8| u128::from(content) * 100 + u128::from(tenant);
             for tenant in tenants {
@@ -368,7 +369,7 @@ fn the_index_of_shared_contents_is_deployed_filled_written_and_read() {
         index.deploy().await.unwrap();
         assert!(matches!(index.write(&mut |_| ()).await, Err(StepError::Before(_))));
         index.fill(&mut |_| ()).await.unwrap();
-        // What comes between the steps is not lost.
+        // Merges between the steps must not be lost.
         share(2, &[1, 3]).await;
         assert!(matches!(index.read().await, Err(StepError::Before(_))));
         index.write(&mut |_| ()).await.unwrap();
@@ -382,7 +383,7 @@ fn the_index_of_shared_contents_is_deployed_filled_written_and_read() {
         assert_eq!(held, [(hash(1), 2), (hash(2), 1), (hash(3), 1)]);
         assert_eq!(of(1).await, held, "the same, from the index");
         assert_eq!((of(0).await, of(5).await), (vec![(hash(1), 2)], vec![]));
-        // The question of the requirements, as it stands there.
+        // The access query from the requirements, verbatim.
         let asked = "SELECT EXISTS (SELECT 1 FROM shared_content_index WHERE content_hash = $1 AND ( \
                      owner_tenant_id = $2 OR $2 = ANY(shared_with_tenants) OR share_type = 'public'))";
         let link = database.connect().await.unwrap();

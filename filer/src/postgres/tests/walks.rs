@@ -1,4 +1,4 @@
-//! Ranges of keys as SQL conditions, against a map in memory.
+//! Compares SQL range scans with an in-memory map.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// A key of some row, or a bound that is shorter or longer than any.
+/// Returns a row's key, or a bound that is shorter or longer than one.
 fn bound(random: &mut StdRng, all: &[Key]) -> Key {
     let mut key = all[random.random_range(0..all.len())].clone();
     match random.random_range(0..6) {
@@ -25,7 +25,7 @@ fn bound(random: &mut StdRng, all: &[Key]) -> Key {
     key
 }
 
-/// What a walk shows that goes on, seeks and stops as `seed` says.
+/// Returns the keys visited by a scan that continues, seeks and stops at random.
 fn walked(rows: &dyn Rows, range: &Range<Key>, order: Order, seed: u64, all: &[Key]) -> Vec<Key> {
     let (mut random, mut seen) = (StdRng::seed_from_u64(seed), Vec::new());
     let with_steps = seed.is_multiple_of(3);

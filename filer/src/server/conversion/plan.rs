@@ -1,58 +1,60 @@
-//! What a directory and a database say of where the metadata is, and what is left to do so that it is in one of them.
+//! Decides the next step of a move from the recorded state of the directory and the database.
 //!
-//! A move has a number, which both note before it counts. Its last steps, each durable before the next:
+//! Each move has an id, which both sides record before the switch. These are the final steps, each durable
+//! before the next begins:
 //!
 //! ```text
-//! into a database                        out of it                                 the metadata is
-//! 1. DIR/moved = N                       1. DIR/moved = N, in-postgres is there    where it was
-//! 2. the copy; left by move N            2. left by move N                         into: in the files; out of it: nowhere
-//! 3. DIR/in-postgres                     3. DIR/in-postgres is removed             into: nowhere; out of it: in the files
-//! 4. not left any more                                                             in the database
+//! into a database               active side   out of a database                   active side
+//! 1. DIR/moved = N              files         1. DIR/moved = N, with in-postgres  database
+//! 2. commit copy, inactive (N)  files         2. mark database inactive (N)       neither
+//! 3. create DIR/in-postgres     neither       3. remove DIR/in-postgres           files
+//! 4. mark database active       database
 //! ```
 //!
-//! So there is no moment at which both would be used. Where it is "nowhere" both hold the same, and either command may finish.
+//! The two sides are thus never both active. While neither is, both hold the same rows, and the move can be
+//! finished in either direction.
 
 use uuid::Uuid;
 
 use super::ConversionError;
 use crate::postgres::{Holds, OpenError};
 
-/// What a filer's directory says.
+/// The recorded state of a filer's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Says {
-    /// There is metadata, used or not.
+    /// The directory holds metadata, active or not.
     pub has_files: bool,
-    /// It is not used: that in a database is.
+    /// The directory is marked inactive in favour of a database.
     pub in_postgres: bool,
-    /// The last move.
+    /// The id of the last move.
     pub moved: Option<Uuid>,
 }
 
-/// What is to be done.
+/// The work that remains for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing: it was done.
+    /// The move is already complete.
     Done,
-    /// Copy all.
+    /// Copy all rows.
     Copy,
-    /// Copy all in the place of what is there, which is old or came to nothing.
+    /// Copy all rows, replacing a stale or never activated copy.
     Replace,
-    /// Both have it already, and neither is used.
+    /// Both sides have the rows and neither is active, so only the switch remains.
     Finish,
 }
 
-/// Why there is nothing that could be done.
+/// Why a move is impossible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hindrance {
-    /// The files hold nothing that is used.
+    /// The directory holds no active metadata.
     NoFiles,
-    /// The files are used.
+    /// The directory already holds active metadata.
     FilesInUse,
-    /// The database holds nothing.
+    /// The database is empty.
     EmptyDatabase,
-    /// The database is used.
+    /// The database already holds active metadata.
     DatabaseInUse,
-    /// It is in other files.
+    /// The database was exported to a different directory.
     Elsewhere,
 }
 
@@ -72,13 +74,14 @@ fn by_the_same(files: Says, left: Option<Uuid>) -> bool {
     files.has_files && left.is_some() && files.moved == left
 }
 
-/// The way into the database.
+/// Plans an import into the database.
 pub(super) fn into_database(files: Says, database: Holds) -> Result<Step, Hindrance> {
     match database {
         _ if !files.has_files && !files.in_postgres => Err(Hindrance::NoFiles),
         Holds::Old(left) if !by_the_same(files, left) => Err(Hindrance::Elsewhere),
         Holds::Old(_) if files.in_postgres => Ok(Step::Finish),
-        // It was brought there and never used, or it was there once, before these files had it.
+        // The database holds an import that was never activated, or the stale source of an export to these
+        // files.
         Holds::Old(_) => Ok(Step::Replace),
         Holds::All if files.in_postgres => Ok(Step::Done),
         Holds::All => Err(Hindrance::DatabaseInUse),
@@ -87,7 +90,7 @@ pub(super) fn into_database(files: Says, database: Holds) -> Result<Step, Hindra
     }
 }
 
-/// The way out of the database.
+/// Plans an export from the database.
 pub(super) fn out_of_database(files: Says, database: Holds) -> Result<Step, Hindrance> {
     let in_use = files.has_files && !files.in_postgres;
     match database {
@@ -105,9 +108,9 @@ mod tests {
 
     const NEW: Says = Says { has_files: false, in_postgres: false, moved: None };
     const USED: Says = Says { has_files: true, in_postgres: false, moved: Some(Uuid::from_u128(1)) };
-    /// The files that are there are not used.
+    /// A directory whose files are marked inactive.
     const NOTED: Says = Says { in_postgres: true, ..USED };
-    /// Of a filer that began with a database.
+    /// The directory of a filer that has always used a database.
     const NEVER: Says = Says { has_files: false, in_postgres: true, moved: None };
     const OURS: Holds = Holds::Old(Some(Uuid::from_u128(1)));
     const OTHERS: Holds = Holds::Old(Some(Uuid::from_u128(2)));
@@ -139,7 +142,7 @@ mod tests {
         }
     }
 
-    /// The steps of the table above, one after the other: cut off behind any, the same command goes on, and at most one side is used.
+    /// After each step in the module's table, the same command can continue and at most one side is active.
     #[test]
     fn a_move_that_is_cut_off_anywhere_can_be_finished() {
         let is_used = |files: Says, database: Holds| {

@@ -1,4 +1,4 @@
-//! Filers of an older and of a newer program side by side.
+//! Tests with filers of an older and a newer release running together.
 
 use hay_consensus::switchboard::Switchboard;
 use hay_namespace::schema::values::STATE_VERSION;
@@ -7,7 +7,7 @@ use hay_real_postgres::Postgres as Server;
 use super::group::{ADDRESSES, eventually, join_as, leader};
 use super::*;
 
-/// As a program would be that has commands do something new.
+/// The state-machine version of a hypothetical next release.
 const NEWER: u8 = STATE_VERSION + 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +25,7 @@ async fn what_is_new_is_done_once_all_filers_know_it_and_an_older_one_is_refused
     }
     let leads = leader(&filers).await;
     assert_eq!(filers[leads].core.agree().await, Ok(STATE_VERSION), "one of them does not know it");
-    // Nor while one does not say.
+    // The version is also not raised while a member is unreachable.
     board.unplug(ADDRESSES[2]);
     filers.remove(2).shutdown().await.unwrap();
     let leads = leader(&filers).await;
@@ -34,17 +34,17 @@ async fn what_is_new_is_done_once_all_filers_know_it_and_an_older_one_is_refused
 
     filers.push(start(2, NEWER).await.unwrap());
     for filer in &filers {
-        // Whoever leads has it begin; the others hear of it.
+        // The leader raises the version, and the followers apply that command.
         eventually("it is done everywhere", async || filer.core.agree().await.ok().filter(|v| *v == NEWER))
             .await;
     }
 
-    // The older program is started on what the newer one has written.
+    // Start the older release on metadata written by the newer one.
     board.unplug(ADDRESSES[2]);
     filers.remove(2).shutdown().await.unwrap();
     let refusal = match start(2, STATE_VERSION).await {
         Err(refused) => refused.to_string(),
-        // What the last start had not yet written is read from the log.
+        // If the engine had not yet persisted the new version, the filer stops during log replay.
         Ok(filer) => eventually("it stops", async || filer.group_status().stopped).await,
     };
     assert!(refusal.contains("use the newer program"), "{refusal}");

@@ -1,4 +1,4 @@
-//! The audit log of a whole filer.
+//! Tests of the audit log on a complete filer.
 
 use hay_common::audit::{Action as Deed, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
@@ -74,7 +74,8 @@ async fn a_tenant_is_told_who_else_reads_its_files_before_they_are_read() {
         assert_eq!(filer.resolve_batch(asked).await.unwrap().into_inner().items[0].failure, None);
         records(&filer, Chain { tenant, stream: Stream::Guests }).await
     };
-    // Its own files, directories, and what somebody only looks at, are no news; nor is the same file soon after.
+    // Not recorded: reads in the caller's own tree, directories, metadata-only lookups, and a repeated read
+    // of the same file.
     assert!(read(caller(), "d/file", 8).await.is_empty());
     assert!(read(there(), "d/", 8).await.is_empty());
     assert!(read(there(), "d/file", 0).await.is_empty());
@@ -99,7 +100,8 @@ async fn who_looks_for_files_in_a_tree_that_is_closed_to_him_is_in_the_log() {
     let principal = PrincipalId::from_random(79);
     let key = Change::CreateKey { tenant, name: "key".into(), principal, token, access: Access::Write };
     administer(&filer, 2, key).await;
-    // Nothing is at the path in his own tree; and to an administrator no tree is closed.
+    // Only the last lookup is a denial. The first is in the caller's own tree, and an administrator can open
+    // every tree.
     for (by, named) in [(token, "acme"), (TOKEN, "acme"), (TOKEN, "nobody"), (token, "default")] {
         let caller = Some(v1::Caller { token_hash: Bytes::copy_from_slice(&by.0), ..Default::default() });
         let (path, tenant) = (Bytes::from("secret"), named.to_owned());
@@ -179,7 +181,7 @@ async fn a_flood_of_wrong_tokens_is_a_few_records_and_as_many_commands() {
         (told.iter().map(|record| record.event.count).sum::<u64>() == FLOOD).then_some(told)
     })
     .await;
-    // The clock's ticks are among the commands.
+    // The count includes log time ticks.
     let commands = applied() - before;
     assert!(told.len() < 50 && commands < 500, "{} records, {commands} commands", told.len());
     filer.shutdown().await.unwrap();

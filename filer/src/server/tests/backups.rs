@@ -1,4 +1,4 @@
-//! A backup while everything goes on, and a filer that is made of it.
+//! Tests of online backups and of restoring a filer from them.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -15,14 +15,15 @@ use super::collecting::{Servers, collect, until};
 use super::*;
 use crate::store::{Effort, Exported, Restore, RestoreError, export_rows, restore};
 
-/// Files that are there at a time.
+/// Number of numbered files that exist at a time.
 const FILES: u64 = 5;
 
 async fn act(filer: &Filer, sequence: u64, op: v1::command::Op) {
     assert_eq!(commit(filer, vec![command(sequence, op)]).await[0].failure, None);
 }
 
-/// File after file, each of which `last` names, and the oldest goes.
+/// Writes numbered files in a loop. Each step also overwrites `last` with the same content and deletes the
+/// oldest file.
 async fn write(filer: Arc<Filer>, step: Arc<AtomicU64>, over: Arc<AtomicBool>) {
     use v1::command::Op;
     for n in 1.. {
@@ -45,7 +46,7 @@ async fn reaches(step: &AtomicU64, wanted: u64) {
     }
 }
 
-/// The rows of a backup in a file.
+/// Downloads a backup to a file.
 async fn fetch(filer: &Filer, id: BackupId, to: &Path) {
     let mut rows = Vec::new();
     loop {
@@ -97,7 +98,7 @@ async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup
     reaches(&step, step.load(Ordering::Relaxed) + 60).await;
     over.store(true, Ordering::Relaxed);
     writer.await.unwrap();
-    // All that was removed since then is condemned, and stays.
+    // Copies deleted since the backup are marked but pinned.
     until(&filer, "garbage that stays", |garbage| garbage.condemned >= 60).await;
     let request = v1::ChangesRequest { caller: caller(), ..Default::default() };
     let next = filer.changes(Request::new(request)).await.unwrap().into_inner().next;
@@ -131,7 +132,7 @@ async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup
             let Location::Volume { cookie, .. } = copy.location else { panic!("{copy:?}") };
             assert!(!servers.deleted().contains(&cookie.0), "{mode}: f{number} has no needle any more");
         }
-        // Nobody goes on where he was.
+        // Sessions and change-feed cursors from before the restore are invalid.
         let late = put("late", v1::put_file::Content::Empty(v1::Empty {}));
         let refused = commit(&restored, vec![command(900_000, v1::command::Op::PutFile(late))]).await;
         assert_eq!(code(&refused[0].failure), Some("session_expired"));
@@ -141,7 +142,7 @@ async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup
         assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
         let kept = restored.kept_backups().await.unwrap().0;
         assert!(kept[0].is_source && kept[0].row.expires_ms.is_none(), "{kept:?}");
-        // It is a filer like any other.
+        // The restored filer works normally.
         open_session(&restored).await;
         let new = put("new", v1::put_file::Content::Empty(v1::Empty {}));
         act(&restored, 1, v1::command::Op::PutFile(new)).await;
@@ -178,13 +179,13 @@ async fn rows_of_a_backup_that_nobody_comes_for_are_removed_and_those_of_an_earl
     assert!(!file.exists());
     let gone = filer.read_backup_piece(id, 0).await.unwrap_err();
     assert!(gone.code == ErrorCode::NotFound && gone.message.contains("Begin a new one"), "{gone}");
-    // It can be made anew, under the same name.
+    // The backup can be started again with the same id.
     filer.begin_backup(None, id, hour).await.unwrap();
     fetch(&filer, id, &dir.path().join("rows")).await;
     filer.shutdown().await.unwrap();
 }
 
-/// Two read the same backup to its end, and the next one takes its place in between.
+/// Two clients read the same backup to its end, and the next backup replaces it in between.
 #[tokio::test]
 async fn whoever_reads_a_backup_never_gets_or_removes_the_next_one() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! A filer that keeps accounts while its clock runs through days.
+//! Tests of metering and charging over several simulated days.
 
 use hay_common::charging::Charging;
 use hay_common::clock::ManualClock;
@@ -61,7 +61,7 @@ async fn days_are_accounted_for_while_the_clock_runs() {
     let wanted = |from_ms| v1::UsagePeriod { tenant: Bytes::new(), from_ms, to_ms: START_MS + 4 * DAY_MS };
     let report = ask(&filer, Ask::Report(wanted(START_MS))).await.unwrap().report.unwrap();
     assert_eq!(report.name, "default");
-    // What is older than a day since it ended is forgotten.
+    // Days that ended more than a day ago have expired.
     let first = START_MS - START_MS % DAY_MS;
     let days: Vec<u64> = report.days.iter().map(|day| (day.begin_ms - first) / DAY_MS).collect();
     assert!(matches!(days[..], [2, 3, 4] | [3, 4]), "{days:?}");
@@ -82,7 +82,7 @@ async fn a_reckoning_that_was_left_half_told_is_begun_anew() {
     open_session(&filer).await;
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
     assert_eq!(set(&filer, 2, "split").await, None);
-    // As a filer leaves it that ends before it has told all tenants.
+    // Simulate a filer that stopped after saving the results for only some tenants.
     let look = |rows: &dyn Rows| {
         let found = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.found;
         Ok((state(rows)?.at, found))

@@ -1,4 +1,4 @@
-//! The collector over a filer's real log, and volume servers that a test plays.
+//! Tests of the garbage collector with a real log and mock volume servers.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use super::*;
 
 type Name = (NeedleKey, Cookie);
 
-/// Needles as volume servers would have them.
+/// Mock volume servers that record deleted needles.
 #[derive(Default)]
 pub(super) struct Servers {
     deleted: Mutex<BTreeSet<Cookie>>,
-    /// Why nothing can be deleted.
+    /// If set, every call fails with this message.
     problem: Mutex<Option<&'static str>>,
-    /// This one can't be.
+    /// A needle whose deletion fails.
     stuck: Mutex<Option<Cookie>>,
-    /// Deletes, and never says so.
+    /// If set, needles are deleted but the call never returns.
     is_mute: bool,
 }
 
@@ -72,7 +72,7 @@ pub(super) async fn until(
     panic!("{what}: {last:?}");
 }
 
-/// Files 1 to 4, of which 1 to 3 are removed.
+/// Starts a filer, writes files 1 to 4, and deletes files 1 to 3.
 async fn with_garbage(dir: &Path) -> Arc<Filer> {
     let filer = start(config(dir)).await;
     open_session(&filer).await;
@@ -113,7 +113,7 @@ async fn the_needles_of_removed_files_go_and_what_hinders_it_is_said() {
     filer.shutdown().await.unwrap();
 }
 
-/// A filer that ends when needles are deleted and the copies are not forgotten yet does it once more.
+/// A filer that stops between deleting needles and removing their rows repeats the deletion after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_cut_off_is_finished_by_the_next_start() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! From files into PostgreSQL and back.
+//! Tests of moving metadata into PostgreSQL and back.
 
 use hay_common::disk::SharedDisk;
 use hay_real_postgres::Postgres as Server;
@@ -56,7 +56,7 @@ async fn metadata_goes_into_postgresql_and_comes_back_as_it_was() {
 
     let filer = shared(config.clone(), &database).await;
     assert_eq!(listed(&filer).await, before);
-    // A command from before acts once, here too; and what comes next is kept.
+    // Commands from before the move are still deduplicated, and new ones are applied.
     put_some(&filer, 295..400).await;
     let changed = listed(&filer).await;
     assert_eq!(changed.len(), before.len() + 100);
@@ -81,7 +81,8 @@ fn new_deps() -> FilerDeps {
     FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random: SeededRandom::shared(3) }
 }
 
-/// A move is cut off behind each of its last steps. At most one side starts, and the same command finishes it.
+/// Interrupts a move after each of its final steps. At most one side can start, and the same command finishes
+/// the move.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_that_is_cut_off_has_no_two_sides_in_use_and_goes_on() {
     let dir = tempfile::tempdir().unwrap();
@@ -109,14 +110,14 @@ async fn a_move_that_is_cut_off_has_no_two_sides_in_use_and_goes_on() {
     filer.shutdown().await.unwrap();
     drop(filer);
 
-    // All is committed there, and the note can't be written here: something is in its way.
+    // The copy commits, but a directory prevents the `in-postgres` marker from being written.
     let (note, in_its_way) = (config.dir.join("in-postgres"), config.dir.join("in-postgres.new"));
     std::fs::create_dir(&in_its_way).unwrap();
     assert!(there().await.is_err());
     assert_eq!(server.ask(name, "SELECT count(*) > 50 FROM files"), "t");
     is_left().await;
     std::fs::remove_dir(&in_its_way).unwrap();
-    // So the files are used, and what is stored there meanwhile is not lost.
+    // The files are still active, and writes made to them now must not be lost.
     let filer = start(config.clone()).await;
     put_some(&filer, 50..60).await;
     let files = listed(&filer).await;
@@ -124,7 +125,7 @@ async fn a_move_that_is_cut_off_has_no_two_sides_in_use_and_goes_on() {
     drop(filer);
     there().await.unwrap().unwrap();
 
-    // The note was written, and the database did not hear of it.
+    // The marker was written, but the database was not activated.
     let moved = std::fs::read_to_string(config.dir.join("moved")).unwrap();
     let unheard = format!("UPDATE cluster SET left_at = now(), move_id = '{}'", moved.trim_end());
     server.ask(name, &unheard);
@@ -132,11 +133,11 @@ async fn a_move_that_is_cut_off_has_no_two_sides_in_use_and_goes_on() {
     is_noted().await;
     there().await.unwrap().unwrap();
     server.ask(name, &unheard);
-    // Or the other way: both have the same.
+    // The move can also be finished in the other direction, because both sides hold the same rows.
     back().await.unwrap().unwrap();
     is_left().await;
 
-    // And on the way back, where only the note is still there.
+    // An export that is complete except for removing the marker.
     there().await.unwrap().unwrap();
     back().await.unwrap().unwrap();
     std::fs::write(&note, "").unwrap();

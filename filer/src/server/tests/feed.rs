@@ -1,4 +1,4 @@
-//! Changes as a gateway asks for them.
+//! Tests of the change feed, called as a gateway would.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -36,7 +36,7 @@ async fn put_empty(filer: &Filer, sequence: u64, path: &str) {
     assert_eq!(outcomes[0].failure, None);
 }
 
-/// Waits for as long as it takes.
+/// Polls until there is a change.
 async fn next_page(filer: Arc<Filer>, mut next: Bytes) -> v1::ChangesReply {
     loop {
         let page = ask(&filer, Some(Since::Cursor(next)), 2_000).await.unwrap();
@@ -79,14 +79,14 @@ async fn changes_go_when_their_time_is_over() {
     open_session(&filer).await;
     let now = ask(&filer, None, 0).await.unwrap();
     put_empty(&filer, 1, "a").await;
-    // The log time catches up with what was put.
+    // Advance the log time past the put.
     filer.core.propose(Op::Tick).await.unwrap();
     filer.core.forget_changes().await.unwrap();
     assert_eq!(ask(&filer, Some(Since::Cursor(now.next)), 0).await, Err(ErrorCode::ChangesGone));
     filer.shutdown().await.unwrap();
 }
 
-/// Somebody who has seen all changes of his tree, and asks for the next.
+/// A caught-up caller and its query for the next change.
 type Watcher = (Caller, ChangesQuery);
 
 async fn watcher(filer: &Filer, caller: Caller) -> Watcher {
@@ -100,14 +100,14 @@ async fn ask_all(filer: &Filer, watchers: &[Watcher], wait: Duration) -> Vec<Cha
     join_all(asked).await.into_iter().map(Result::unwrap).collect()
 }
 
-/// Has them wait until the filer knows them.
+/// Polls until the filer has cached all the watchers' cursors.
 async fn settle(filer: &Filer, watchers: &[Watcher]) {
     while filer.core.quiet.len() < watchers.len() {
         ask_all(filer, watchers, Duration::from_secs(2)).await;
     }
 }
 
-/// Before, whoever waited looked by himself, several times for each call: here none of them would ever have come back.
+/// Checks that caught-up waiters need no read. With all read permits taken, any read would hang.
 async fn waiting_needs_no_look(filer: &Filer) {
     let mut watchers = Vec::new();
     for n in 0..20 {
@@ -168,7 +168,7 @@ pub(super) async fn act(filer: &Filer, sequence: u64, action: Action) {
     assert!(matches!(done, Reply::Client(Ok(_))), "{done:?}");
 }
 
-/// Makes a key of the administrators' tenant that administers nothing.
+/// Creates a non-administrator key in the administrators' tenant.
 async fn new_key(filer: &Filer, ends_ms: Option<u64>) -> (TenantId, crate::TokenHash) {
     open_session(filer).await;
     let tenant = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
@@ -178,7 +178,7 @@ async fn new_key(filer: &Filer, ends_ms: Option<u64>) -> (TenantId, crate::Token
     (tenant, token)
 }
 
-/// Somebody waits, and is refused after the `end` of what let him.
+/// Lets `caller` wait for changes, ends its access with `end`, and returns the error of its next call.
 async fn hears_of_the_end(filer: &Filer, caller: Caller, end: impl Future<Output = ()>) -> ErrorCode {
     let watchers = [watcher(filer, caller).await];
     settle(filer, &watchers).await;
@@ -203,7 +203,7 @@ fn lab(deed: SpaceDeed) -> Change {
     Change::Space(ChangeSpace { name: "lab".to_owned(), deed })
 }
 
-/// Makes a shared namespace that belongs to the administrators' tenant.
+/// Creates a shared namespace owned by the administrators' tenant.
 async fn new_lab(filer: &Filer, sequence: u64) -> TenantId {
     let id = TenantId::from_random(77);
     let new = NewSpace {
@@ -230,7 +230,7 @@ async fn who_waits_in_a_shared_namespace_hears_when_his_tenant_is_put_out() {
     assert_eq!(refused, ErrorCode::NotFound);
 }
 
-/// His tenant stays a member, so nothing of the namespace changes.
+/// The user's tenant stays a member, so none of the namespace's rows change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_who_waits_in_a_shared_namespace_hears_when_his_own_tenant_shuts_him_out() {
     let dir = tempfile::tempdir().unwrap();
@@ -252,7 +252,7 @@ async fn a_user_who_waits_in_a_shared_namespace_hears_when_his_own_tenant_shuts_
     assert_eq!(refused, ErrorCode::NotFound);
 }
 
-/// The machine's clock, whose time of day can be put forward.
+/// The system clock with an adjustable forward offset on the wall time.
 struct Ahead(SharedClock, AtomicU64);
 
 impl Clock for Ahead {
@@ -272,7 +272,7 @@ async fn who_waits_hears_when_his_key_has_expired() {
     let clock = Arc::new(Ahead(SystemClock::shared(), AtomicU64::new(0)));
     let filer = start_by(clock.clone(), config(dir.path())).await;
     let (_, token) = new_key(&filer, Some(clock.wall_ms() + HOUR_MS)).await;
-    // No row is written then, so nothing rings.
+    // Expiry writes no row, so no notifier fires.
     let expire = async { clock.1.store(HOUR_MS, Ordering::Relaxed) };
     let refused = hears_of_the_end(&filer, Caller::from(&token), expire).await;
     assert_eq!(refused, ErrorCode::Unauthenticated);

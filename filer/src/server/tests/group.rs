@@ -1,4 +1,4 @@
-//! Several filers in one process: who answers what, and what a change of the leader leaves.
+//! Tests of a Raft group of filers in one process: redirects, failover, joining and forced recovery.
 
 use hay_common::random::SharedRandom;
 use hay_consensus::MembersChange;
@@ -46,7 +46,7 @@ pub(super) async fn eventually<T>(what: &str, look: impl AsyncFn() -> Option<T>)
     panic!("{what}: not within half a minute");
 }
 
-/// The place of the one that leads, once all do their part.
+/// Waits until all filers are ready and returns the leader's index.
 pub(super) async fn leader(filers: &[Arc<Filer>]) -> usize {
     eventually("one leads and the others follow", async || {
         let whole = filers.iter().all(|filer| filer.ready().is_ok());
@@ -93,7 +93,7 @@ async fn a_command_acts_once_whoever_leads_and_a_follower_names_the_leader() {
 
     let answer = commit(&filers[first], vec![wanted()]).await.remove(0);
     assert!(answer.created, "{answer:?}");
-    // Its answer is lost, and it with its filer.
+    // The leader stops, and the client retries as if the reply had been lost.
     board.unplug(ADDRESSES[first]);
     filers.remove(first).shutdown().await.unwrap();
     let second = leader(&filers).await;
@@ -184,10 +184,10 @@ async fn the_one_that_is_left_goes_on_alone_with_all_it_had() {
     let alone = join(dirs[left].path(), &board, ADDRESSES[left], &ADDRESSES, random).await;
     eventually("it leads", async || alone.ready().ok()).await;
     assert!(resolve(&alone, "d/file").await.entry.is_some());
-    // What only the others named is kept until somebody says that it may go.
+    // Contents that only the other members knew are kept until an operator releases the backup.
     let (kept, _) = alone.kept_backups().await.unwrap();
     assert!(kept.iter().any(|backup| backup.is_source && backup.row.expires_ms.is_none()), "{kept:?}");
-    // Others may have told changes that this one will number anew.
+    // Other members may have served change numbers that this one will reuse.
     let since = Some(v1::changes_request::Since::Cursor(next));
     let refused = alone.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);

@@ -1,4 +1,4 @@
-//! The merger over a filer's real log, and servers that a test plays.
+//! Tests of the deduplication job with a real log and mock volume servers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +22,10 @@ fn token(tenant: usize) -> TokenHash {
     TokenHash([0x41 + tenant as u8; 32])
 }
 
-/// By address and cookie.
+/// Needle data by server address and cookie.
 type Needles = BTreeMap<(String, u32), Bytes>;
 
-/// Each volume is on the two servers `a{id}` and `b{id}`, volume 9 on `a9` alone.
+/// Mock servers. Each volume has replicas on `a{id}` and `b{id}`, except that volume 9 is only on `a9`.
 #[derive(Default)]
 struct Servers {
     needles: Mutex<Needles>,
@@ -88,7 +88,7 @@ impl ReadReplicas for Servers {
     }
 }
 
-/// A content that can be compressed.
+/// Returns a compressible content.
 fn content() -> Bytes {
     Bytes::from((0..200_000u32).map(|n| (n / 900) as u8).collect::<Vec<_>>())
 }
@@ -100,7 +100,8 @@ struct Stage {
 }
 
 impl Stage {
-    /// Two tenants, each with a file of the same content: plain in volume `first`, compressed in volume `second`.
+    /// Creates two tenants with the same content: uncompressed in volume `first`, and compressed in volume
+    /// `second`.
     async fn new(first: u32, second: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let filer = start(config(dir.path())).await;
@@ -143,7 +144,7 @@ impl Stage {
         (merged, status(&self.filer).await.delete_queue)
     }
 
-    /// The cookie of the copy that a tenant reads.
+    /// Returns the cookie of the copy that a tenant reads.
     async fn reads(&self, tenant: usize) -> u32 {
         let item = v1::ResolveItem {
             caller: caller(tenant),
@@ -187,7 +188,7 @@ async fn more_copies_than_are_compared_at_once_are_joined_in_one_pass() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotten_copy_never_wins() {
-    // On whichever server, and whichever of the two: the other one is kept.
+    // If either copy is corrupt on any replica, the other copy wins.
     for (rotten, address) in [(0, "a3"), (0, "b3"), (1, "a4"), (1, "b4")] {
         let stage = Stage::new(3, 4).await;
         let other = content().iter().map(|byte| byte ^ 1).collect::<Vec<_>>();
@@ -196,7 +197,7 @@ async fn a_rotten_copy_never_wins() {
         assert_eq!([stage.reads(0).await, stage.reads(1).await], [1 - rotten; 2], "{address}");
         stage.filer.shutdown().await.unwrap();
     }
-    // Both: nobody knows which one to believe where.
+    // If both copies lack a replica, neither can win.
     let stage = Stage::new(3, 4).await;
     stage.servers.needles.lock().remove(&("a3".into(), 0));
     stage.servers.needles.lock().remove(&("b4".into(), 1));

@@ -1,4 +1,4 @@
-//! Small contents through a filer's real log, into volumes that a test plays.
+//! Tests of staging and packing with a real log and a mock volume.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,18 +16,18 @@ use super::*;
 use crate::limits::STAGE_BYTES_DEFAULT;
 use crate::server::core::Sent;
 
-/// A volume as the packer sees it.
+/// A mock volume for the packer.
 #[derive(Default)]
 struct Volume {
-    /// Key and cookie → data.
+    /// Needle data by key and cookie.
     needles: Mutex<BTreeMap<(u128, u32), Bytes>>,
-    /// How many servers have it.
+    /// The replica count to report.
     replicas: usize,
-    /// How often that was asked.
+    /// Number of calls to `replicas`.
     asked: AtomicUsize,
-    /// Why nothing can be stored.
+    /// If set, every store call fails with this message.
     problem: Mutex<Option<&'static str>>,
-    /// Of the data, what can't be stored.
+    /// A content that fails to be stored.
     stuck: Mutex<Option<Bytes>>,
 }
 
@@ -77,7 +77,7 @@ fn bytes(n: u64) -> Bytes {
     Bytes::from(format!("content {n}"))
 }
 
-/// A put of content `n` with its bytes.
+/// Returns a put of content `n` with staged bytes.
 fn staged(path: &str, n: u64, data: StagedData) -> v1::command::Op {
     let copy = v1::StagedCopy {
         copy: CopyId::from_random(100 + u128::from(n)).to_wire(),
@@ -88,7 +88,7 @@ fn staged(path: &str, n: u64, data: StagedData) -> v1::command::Op {
     v1::command::Op::PutFile(v1::PutFile { staged: Some(copy), ..put(path, without_copy(n)) })
 }
 
-/// Puts it; with the code of a failure and up to how many bytes may come now.
+/// Commits `op` and returns its error code, if any, and the current staging limit.
 async fn stage(filer: &Filer, sequence: u64, op: v1::command::Op) -> (Option<String>, u32) {
     let request = v1::CommitBatchRequest { commands: vec![command(sequence, op)] };
     let reply = filer.commit_batch(Request::new(request)).await.unwrap().into_inner();
@@ -107,7 +107,7 @@ async fn until(filer: &Filer, what: &str, is: impl Fn(&v1::StagingReport) -> boo
     panic!("{what}: {last:?}");
 }
 
-/// Where the bytes of a file are: with it, or in a volume.
+/// Returns a file's staged bytes, or its needle's cookie if it has been packed.
 async fn found(filer: &Filer, path: &str) -> Result<Bytes, u32> {
     let chunk = resolve(filer, path).await.chunks.remove(0);
     match chunk.copy.unwrap().location.unwrap().kind.unwrap() {
@@ -125,7 +125,7 @@ async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     let data = |n| StagedData::new(bytes(n));
-    // Nobody packs: none is taken, and the tenant does not own it.
+    // Without a packer, staging is off, and the tenant does not own the content.
     let gone = Some("copy_gone".to_owned());
     assert_eq!(stage(&filer, 1, staged("f1", 1, data(1))).await, (gone.clone(), 0));
 
@@ -138,7 +138,7 @@ async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
         assert_eq!(taken, (None, STAGE_BYTES_DEFAULT));
         assert_eq!(found(&filer, &format!("f{n}")).await, Ok(bytes(n)));
     }
-    // What is too large, or arrived broken, is left out of the log.
+    // Bytes that are too large or arrived corrupt are kept out of the log.
     let large = StagedData::new(vec![0; STAGE_BYTES_DEFAULT as usize + 1].into());
     assert_eq!(stage(&filer, 4, staged("f4", 4, large)).await.0, gone);
     let broken = StagedData::received(bytes(4), 1);
@@ -149,7 +149,7 @@ async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
     filer.shutdown().await.unwrap();
     drop(filer);
 
-    // The next start has them, and packs them: but for one at first.
+    // The contents survive a restart and are packed, except for one that fails at first.
     let filer = start(config(dir.path())).await;
     assert_eq!(found(&filer, "f2").await, Ok(bytes(2)));
     *volume.problem.lock() = None;
@@ -177,7 +177,7 @@ async fn one_filer_takes_no_contents_that_two_servers_should_have() {
     open_session(&filer).await;
     let volume = Volume::on(2);
     pack(&filer, &volume);
-    // When it is asked again the first look is through.
+    // The second call shows that the first step has finished.
     while volume.asked.load(Ordering::SeqCst) < 2 {
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
@@ -212,7 +212,7 @@ async fn what_is_refused_brings_no_bytes_into_the_log() {
     for (caller, op, refused) in [
         (Some(stranger), large("f", 2), "unauthenticated"),
         (caller(), only_new("d/there", 2), "precondition_failed"),
-        // 101 bytes are there, and these are 210.
+        // The tenant uses 101 bytes, and this content has 210.
         (caller(), large("d/e/f", 110), "quota_exceeded"),
     ] {
         let outcomes = commit(&filer, vec![v1::Command { caller, ..super::command(3, op) }]).await;
@@ -220,7 +220,7 @@ async fn what_is_refused_brings_no_bytes_into_the_log() {
     }
     let written = filer.group_status().counters.log_bytes - before;
     assert!(written < 5_000, "{written} bytes went into the log");
-    // Whatever just fits is let in, and so is what was done before.
+    // A put that exactly fits is admitted, and so is its retry.
     for _ in 0..2 {
         assert_eq!(stage(&filer, 4, only_new("d/e/f", 109)).await.0, None);
     }

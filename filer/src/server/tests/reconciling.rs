@@ -1,4 +1,4 @@
-//! Needles and records compared over a filer's real log, with servers that a test plays.
+//! Tests of the consistency checks with a real log and a mock volume server.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,11 +19,11 @@ use crate::limits::{MERGE_EVERY, STRAY_AGE};
 
 type Name = (NeedleKey, Cookie);
 
-/// Volume 3 on one server, two needles a page.
+/// A mock server that holds volume 3 and lists two needles per page.
 struct Server {
     needles: Mutex<Vec<ListedNeedle>>,
     state: Mutex<VolumeState>,
-    /// What every read that finds nothing says.
+    /// The error code for reading a missing needle.
     absent: Mutex<ErrorCode>,
     is_alive: AtomicBool,
 }
@@ -90,7 +90,7 @@ fn needle(n: u64, copy: u32, stored_ms: Option<u64>) -> ListedNeedle {
     ListedNeedle { key: model::chunk(n).hash.needle_key(), cookie: Cookie(copy), length: 50, stored_ms }
 }
 
-/// Files 1 and 2; beside their needles some that nothing names.
+/// Starts a filer with files 1 and 2, and a server with their needles and some unreferenced ones.
 async fn stage(dir: &Path) -> (Arc<Filer>, Arc<Server>) {
     let filer = start(config(dir)).await;
     let server = stage_on(&filer).await;
@@ -107,7 +107,7 @@ async fn stage_on(filer: &Filer) -> Arc<Server> {
     let old = Some(now - STRAY_AGE.as_millis() as u64 - 60_000);
     let needles = vec![
         needle(1, 101, old),
-        // The same content once more, and one that nobody ever had.
+        // A second needle of the same content, then needles of unknown contents.
         needle(1, 999, old),
         needle(7, 7, old),
         needle(8, 8, Some(now)),
@@ -129,7 +129,7 @@ fn reach(filer: &Filer, server: &Arc<Server>) {
     filer.collect(CollectorConfig::new(server.clone()));
 }
 
-/// Needles, strays, young ones and removed ones of all pages.
+/// Returns the totals of needles, orphans, too recent needles and removed needles over all pages.
 async fn check(filer: &Filer, remove: bool) -> [u64; 4] {
     let (mut sums, mut from) = ([0; 4], String::new());
     loop {
@@ -152,7 +152,7 @@ async fn only_old_needles_that_no_record_names_are_strays() {
     let (filer, server) = stage(dir.path()).await;
     assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
     assert_eq!(server.needles.lock().len(), 6, "looking removes nothing");
-    // A page is listed before it is emptied: what moved up is found by the next look.
+    // Removals shift the mock's pages, so repeat until no orphans are left.
     while check(&filer, true).await[1] > 0 {}
     let left: BTreeSet<u32> = server.needles.lock().iter().map(|needle| needle.cookie.0).collect();
     assert_eq!(left, BTreeSet::from([8, 9, 101, 102]));
@@ -184,7 +184,7 @@ async fn a_needle_is_not_old_because_a_clock_once_was_days_ahead() {
     filer.shutdown().await.unwrap();
 }
 
-/// What a backup in the volumes consists of no record of a tenant names.
+/// No tenant references the parts of a backup that is stored in volumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_in_the_volumes_is_no_stray_while_it_is_kept() {
     let dir = tempfile::tempdir().unwrap();
@@ -233,7 +233,7 @@ async fn a_content_that_no_server_has_is_named() {
     filer.shutdown().await.unwrap();
 }
 
-/// The dump names what was there then. Needles that came later are strays to it, and all that is left of that time.
+/// Needles stored after the dump look like orphans, but are all that remains of that period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_a_database_that_came_back_from_a_dump_no_stray_is_removed_and_no_cursor_goes_on() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Uploads that take several requests, as a whole filer tells of them.
+//! Tests of resumable upload queries on a complete filer.
 
 use hay_common::ids::{ContentHash, UploadId};
 use hay_namespace::command::{Action, Caller, NewContent};
@@ -12,7 +12,8 @@ use super::feed::act;
 use super::*;
 use crate::server::uploads::{Asked, Told};
 
-/// Who completed it may have lost his connection while that waited for the standby: then everybody sees the file all the same.
+/// The completing commit may lose its connection while waiting for the standby. The file is then visible but
+/// not yet replicated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_is_said_to_be_complete_once_the_standby_has_its_file() {
     let dir = tempfile::tempdir().unwrap();
@@ -34,14 +35,14 @@ async fn an_upload_is_said_to_be_complete_once_the_standby_has_its_file() {
         server.ask(database, &format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));
         server.ask(database, "SELECT pg_reload_conf()");
     };
-    // The background may wait for it as well, with what it has written.
+    // Background writes may also wait for the standby, so count only `SELECT` statements.
     let waiting = || {
         let settling =
             "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'SELECT%'";
         server.ask(database, settling).lines().count()
     };
     set_standbys("nobody");
-    // The database takes a moment to know of it: until then nobody waits.
+    // The setting takes a moment to apply. Until then, nothing waits.
     let settled = loop {
         let core = filer.core.clone();
         let settled = tokio::spawn(async move { core.group.settled().await });

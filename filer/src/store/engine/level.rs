@@ -1,4 +1,4 @@
-//! LevelDB. It can't say whether a row is in memory: every query goes to a thread that may wait.
+//! The LevelDB engine. LevelDB has no cache-only reads, so every query runs on a blocking thread.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,10 @@ use hay_namespace::schema::keys::Key;
 
 use super::{Changes, Tier};
 
-/// Bytes of a table.
+/// Size of one table file.
 const TABLE_BYTES: usize = 2 << 20;
-/// Tables that are kept open. Each takes some 75 KiB of memory for its filter and its index, which are read anew where it was closed.
+/// Maximum number of open table files. Each needs about 75 KiB for its filter and index, which are reread
+/// when the file is reopened.
 const OPEN_FILES_MAX: i32 = 128;
 
 pub struct Level {
@@ -61,7 +62,7 @@ impl Level {
     }
 }
 
-/// The rows at one moment.
+/// A view of the rows, on a snapshot if one is given.
 pub struct LevelMoment<'d> {
     db: &'d LevelDb,
     snapshot: Option<Snapshot<'d>>,
@@ -91,14 +92,14 @@ impl LevelMoment<'_> {
                 (Walk::On, Order::Reverse) => rows.previous(),
                 (Walk::Seek(to), Order::Forward) => rows.seek(&to),
                 (Walk::Seek(mut to), Order::Reverse) => {
-                    // The last row up to and with `to`: the last before the key that follows it.
+                    // The last row at or before `to` is the last one before its successor.
                     to.push(0);
                     rows.seek_before(&to);
                 }
                 (Walk::Stop, _) => break,
             }
         }
-        // Always: where a row can't be read, LevelDB goes on behind it.
+        // Always check, because LevelDB silently skips unreadable rows.
         rows.status().map_err(failed)
     }
 }

@@ -1,18 +1,19 @@
-//! Many rows at once, in the order of their keys, where none stands between them yet.
+//! Bulk loading of sorted rows into a key range that has no rows yet.
 //!
-//! RocksDB takes whole tables: each row is written once, to where merges would have brought it in the end. By way of its memory it would
-//! be written and read several times. The other engines get rows as always, in pieces.
+//! RocksDB ingests complete table files, so each row is written once, at the level where compaction would
+//! have put it. Going through the memtable would rewrite it several times. The other engines get ordinary
+//! write batches.
 
 use super::rocks::{TABLE_BYTES, Tables};
 use super::{Changes, Database, EngineError};
 
-/// Bytes of rows that are written at once to an engine that takes no tables.
+/// Bytes of rows per write batch, for engines that cannot ingest table files.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Rows in the order of their keys.
+/// Rows in key order.
 pub type InOrder = Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + Send>;
 
-/// Rows on their way into a database. What has not been written yet when this is dropped is not there.
+/// A bulk load in progress. Rows that have not been written when it is dropped are discarded.
 pub struct Loading<'d> {
     db: &'d Database,
     way: Way<'d>,
@@ -26,7 +27,7 @@ enum Way<'d> {
 }
 
 impl<'d> Loading<'d> {
-    /// `nth`: another for each that is under way at the same time.
+    /// Starts a load. `nth` must differ between concurrent loads.
     pub fn into(db: &'d Database, nth: usize) -> Result<Self, EngineError> {
         let way = match db {
             Database::RocksDb(db) => Way::Tables(db.tables(nth)?),
@@ -35,7 +36,8 @@ impl<'d> Loading<'d> {
         Ok(Self { db, way, bytes: 0, rows: 0 })
     }
 
-    /// Takes the next row. Says how many were written with it: all since the last time, or none.
+    /// Adds the next row. Returns the number of rows written by this call, which is 0 while they are being
+    /// buffered.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<u64, EngineError> {
         self.rows += 1;
         let most = match &mut self.way {
@@ -52,7 +54,7 @@ impl<'d> Loading<'d> {
         if self.bytes < most { Ok(0) } else { self.write() }
     }
 
-    /// Writes what is left, and says how many rows that were.
+    /// Writes the buffered rows and returns their number.
     pub fn write(&mut self) -> Result<u64, EngineError> {
         match &mut self.way {
             Way::Tables(tables) => tables.hand_over()?,
@@ -63,7 +65,7 @@ impl<'d> Loading<'d> {
     }
 }
 
-/// Has each part be there whole.
+/// Loads all parts, in parallel on RocksDB.
 pub fn load(db: &Database, parts: Vec<InOrder>) -> Result<(), EngineError> {
     let one = |(nth, part): (usize, InOrder)| {
         let mut loading = Loading::into(db, nth)?;
@@ -74,7 +76,7 @@ pub fn load(db: &Database, parts: Vec<InOrder>) -> Result<(), EngineError> {
     };
     let mut parts = parts.into_iter().enumerate();
     if !matches!(db, Database::RocksDb(_)) {
-        // Side by side their rows would come mixed, and have to be merged.
+        // In parallel, the parts' rows would interleave and need compaction.
         return parts.try_for_each(one);
     }
     std::thread::scope(|scope| {
@@ -83,7 +85,7 @@ pub fn load(db: &Database, parts: Vec<InOrder>) -> Result<(), EngineError> {
             Ok(loaded) => loaded,
             Err(_) => Err("a thread that made tables died".into()),
         });
-        // Every one of them: none may go on when this is over.
+        // Join every thread, even after an error.
         ended.fold(Ok(()), Result::and)
     })
 }

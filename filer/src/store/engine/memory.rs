@@ -1,5 +1,5 @@
-//! All rows in memory. A flush writes them out whole; what came after it is in the replicated log. The file is never changed: another
-//! takes its place.
+//! The in-memory engine. A flush writes all rows to a file, and later changes are recovered from the Raft
+//! log. The file is never modified, only replaced.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
@@ -13,7 +13,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use super::rows_file::{RowsWriter, at, read_rows};
 use super::{Changes, EngineError};
 
-/// The file in a database's directory.
+/// Name of the rows file in the database's directory.
 pub const NAME: &str = "rows";
 
 pub struct Memory {
@@ -74,11 +74,11 @@ fn load(path: &Path) -> Result<MemoryRows, EngineError> {
         rows.push((key.to_vec(), value.to_vec()));
         Ok(())
     })?;
-    // In their order already, which a map is made of at once.
+    // The rows are already sorted, which lets the map be built in bulk.
     Ok(rows.into_iter().collect())
 }
 
-/// The rows at one moment: they stand still while this is there.
+/// A consistent view that holds the read lock, so writes wait until it is dropped.
 pub struct MemoryMoment<'d>(RwLockReadGuard<'d, MemoryRows>);
 
 impl MemoryMoment<'_> {

@@ -1,10 +1,10 @@
-//! The engines that can hold the metadata, behind one seam.
+//! The embedded metadata engines, behind one interface.
 //!
-//! What each of them gives: rows of one moment for a query; changes that are written all at once; a flush that makes durable all that
-//! was written before it; a copy for a snapshot. After a crash an engine has what it had at some moment since its last flush, and
-//! never a later change without an earlier one: the replicated log brings the rest.
+//! Each engine provides snapshot reads, atomic write batches, a flush that makes all earlier writes durable,
+//! and a copy for Raft snapshots. After a crash, an engine holds a prefix of the writes that reaches at least
+//! to the last flush. The Raft log supplies the rest.
 //!
-//! Which engine it is, is asked once for each row and never behind a pointer: that costs nothing beside the row.
+//! Engines are dispatched through an enum, whose cost is negligible next to reading a row.
 
 mod level;
 mod loading;
@@ -34,25 +34,25 @@ use hay_namespace::schema::keys::Key;
 
 use self::tenants::{Tenants, TenantsMoment};
 
-/// The engine of the path index (`storage.path_index.mode`).
+/// The metadata engine (`storage.path_index.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PathIndexMode {
-    /// All rows in memory, written out whole for each snapshot. For up to some million paths.
+    /// All rows in memory, written out in full for each snapshot. Suitable for up to a few million paths.
     Memory,
-    /// LevelDB: the smallest in memory, for servers with little of it.
+    /// LevelDB, which needs the least memory.
     LevelDb,
     /// RocksDB.
     #[default]
     RocksDb,
-    /// RocksDB with files of its own for each tenant (`storage.path_index.layout = per_tenant`).
+    /// RocksDB with a column family for each tenant (`storage.path_index.layout = per_tenant`).
     RocksDbPerTenant,
 }
 
 impl PathIndexMode {
-    /// All of them.
+    /// All modes.
     pub const ALL: [Self; 4] = [Self::Memory, Self::LevelDb, Self::RocksDb, Self::RocksDbPerTenant];
 
-    /// As in configuration and status.
+    /// Returns the name used in configuration and status output.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -62,7 +62,7 @@ impl PathIndexMode {
         }
     }
 
-    /// As it is asked for on the command line.
+    /// Returns the command-line flags that select this mode.
     pub fn flags(self) -> &'static str {
         match self {
             Self::Memory => "--path-index-mode memory",
@@ -72,18 +72,18 @@ impl PathIndexMode {
         }
     }
 
-    /// Reads what [`PathIndexMode::as_str`] gives.
+    /// Parses a name returned by [`PathIndexMode::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mode| mode.as_str() == text)
     }
 
-    /// The engine whose files are in `dir`, for where nothing else says it.
+    /// Detects the engine from the files in `dir`, for cases where it is not recorded.
     pub(super) fn found_in(dir: &Path) -> Result<Self, EngineError> {
         let has = |name: &str| dir.join(name).try_exists();
         if has("rows")? {
             Ok(Self::Memory)
         } else if has("IDENTITY")? {
-            // Of either layout: who only looks for common rows finds them.
+            // This may be either layout. The rows that belong to no tenant are readable in both.
             Ok(Self::RocksDb)
         } else if has("CURRENT")? {
             Ok(Self::LevelDb)
@@ -99,10 +99,10 @@ impl fmt::Display for PathIndexMode {
     }
 }
 
-/// What an engine says, in its own words.
+/// An engine-specific error.
 pub type EngineError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Whether the files are not what was written.
+/// Returns true if the error indicates corrupt files.
 pub(super) fn is_damage(error: &EngineError) -> bool {
     let rocks = error.downcast_ref::<rocksdb::Error>().map(rocksdb::Error::kind);
     rocks == Some(rocksdb::ErrorKind::Corruption)
@@ -110,10 +110,10 @@ pub(super) fn is_damage(error: &EngineError) -> bool {
         || error.is::<Damaged>()
 }
 
-/// Rows to set, and keys (with `None`) to remove.
+/// Rows to write. `None` deletes the key.
 pub(super) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 
-/// How much memory engines may take for blocks. RocksDB's cache serves a database and the one that takes its place.
+/// The memory budget for block caches. RocksDB's cache is shared between a database and its replacement.
 pub(super) struct Blocks {
     bytes: usize,
     rocks: Cache,
@@ -121,21 +121,21 @@ pub(super) struct Blocks {
 
 impl Blocks {
     pub fn new(bytes: usize) -> Self {
-        // Without locks. It can't be empty; 0: it finds out by itself how large what it holds is.
+        // A lock-free cache, whose size must not be zero. The 0 lets it estimate the entry size itself.
         Self { bytes, rocks: Cache::new_hyper_clock_cache(bytes.max(1 << 20), 0) }
     }
 }
 
-/// Where a query may look.
+/// Where a query may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tier {
-    /// Only where it needs no waiting.
+    /// Only from memory, without blocking.
     Memory,
-    /// Wherever rows are.
+    /// From memory or disk.
     Disk,
 }
 
-/// An open database. One thread writes, any may read.
+/// An open database with one writer thread and any number of readers.
 pub(super) enum Database {
     Memory(Memory),
     LevelDb(Level),
@@ -144,7 +144,7 @@ pub(super) enum Database {
 }
 
 impl Database {
-    /// Opens the one in `dir`, or makes it.
+    /// Opens or creates the database in `dir`.
     pub fn open(mode: PathIndexMode, dir: &Path, blocks: &Blocks) -> Result<Self, EngineError> {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open(dir)?),
@@ -154,7 +154,7 @@ impl Database {
         })
     }
 
-    /// Opens the one in `dir` to look at it. Nothing but texts for people is written there.
+    /// Opens the database in `dir` read-only. At most an info log is written there.
     pub fn open_to_read(mode: PathIndexMode, dir: &Path) -> Result<Self, EngineError> {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open_to_read(dir)?),
@@ -164,7 +164,7 @@ impl Database {
         })
     }
 
-    /// The rows of this moment, for a query. In memory they stand still until it is through: a write waits for that.
+    /// Returns a snapshot for a query. With the memory engine, it blocks writes until it is dropped.
     pub fn moment(&self, tier: Tier) -> Moment<'_> {
         match self {
             Self::Memory(rows) => Moment::Memory(rows.moment()),
@@ -174,12 +174,13 @@ impl Database {
         }
     }
 
-    /// The rows as they are, for the one who writes.
+    /// Returns a view of the latest rows, for the writer.
     pub fn latest(&self) -> Moment<'_> {
         self.passing(Tier::Disk)
     }
 
-    /// Each row as it is when it is asked for: for a query that needs no one moment of all, and then does not pay for it.
+    /// Returns a view in which each read sees the latest value. It saves the cost of a snapshot for queries
+    /// that need no consistency across rows.
     pub fn passing(&self, tier: Tier) -> Moment<'_> {
         match self {
             Self::Memory(rows) => Moment::Memory(rows.moment()),
@@ -189,7 +190,7 @@ impl Database {
         }
     }
 
-    /// Writes all changes at once. A crash may take that back, with all that came after it.
+    /// Writes the changes atomically. A crash may lose this write together with all later ones.
     pub fn write(&self, changes: &Changes) -> Result<(), EngineError> {
         match self {
             Self::Memory(rows) => rows.write(changes),
@@ -200,12 +201,12 @@ impl Database {
         Ok(())
     }
 
-    /// Takes in many rows, each part in the order of its keys. None that is there already may stand between them.
+    /// Bulk-loads rows. Each part must be in key order and must not overlap existing rows.
     pub fn load(&self, parts: Vec<InOrder>) -> Result<(), EngineError> {
         load(self, parts)
     }
 
-    /// Makes all that was written durable.
+    /// Makes all writes durable.
     pub fn flush(&self) -> Result<(), EngineError> {
         match self {
             Self::Memory(rows) => rows.flush(),
@@ -215,7 +216,8 @@ impl Database {
         }
     }
 
-    /// Puts a copy of all that was flushed into `to`, which must not be there. Nobody may write meanwhile. It is not synced yet.
+    /// Copies the flushed state to `to`, which must not exist. No writes may run concurrently. The copy is
+    /// not synced.
     pub fn copy_to(&self, to: &Path) -> Result<(), EngineError> {
         match self {
             Self::Memory(rows) => rows.copy_to(to),
@@ -226,7 +228,7 @@ impl Database {
     }
 }
 
-/// The rows at one moment.
+/// A read view of any engine.
 pub(super) enum Moment<'d> {
     Memory(MemoryMoment<'d>),
     LevelDb(LevelMoment<'d>),
@@ -235,7 +237,7 @@ pub(super) enum Moment<'d> {
 }
 
 impl Moment<'_> {
-    /// The values of keys that are in their order, where it is cheaper to ask for them together.
+    /// Looks up sorted keys in one call. Returns `None` if the engine has no cheaper way than single reads.
     pub fn get_all(&self, keys: &[Key]) -> Result<Option<Vec<Option<Vec<u8>>>>, RowsError> {
         match self {
             Self::RocksDb(rows) => rows.get_all(keys).map(Some),
@@ -264,12 +266,13 @@ impl Rows for Moment<'_> {
     }
 }
 
-/// Every key is in this range.
+/// Returns a range that contains every key.
 pub(crate) fn everything() -> Range<Key> {
     vec![0]..vec![0xff]
 }
 
-/// Brings all rows of `from` that come after `after` into `to`, and tells `progress` how many they were.
+/// Copies the rows of `from` after the key `after` into `to`, and calls `progress` with the row count of each
+/// batch.
 pub(super) fn copy_rows(
     from: &Database,
     to: &Database,

@@ -1,4 +1,4 @@
-//! What filers do for tenants while one of them does the background's work, all on one database.
+//! Races between tenant commands and background jobs on one database.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,13 +15,13 @@ use super::*;
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;
 
-/// Some of the background's work, as the filer does it that has the lease.
+/// Applies a background command exclusively, as the lease holder would.
 async fn work(filer: &Arc<Postgres>, op: Op) -> Reply {
     let asked = [Asked { proposal: Proposal { wall_ms: START_MS, op }, tenant: None }].into();
     filer.apply(asked, Turn::Alone, None).await.unwrap().remove(0).unwrap()
 }
 
-/// Joins copies of the first content that has several. Whether a tenant got another copy.
+/// Merges two copies of the first content that has several. Returns true if a tenant's references were moved.
 async fn join(filer: &Arc<Postgres>) -> bool {
     let looked = filer.query(|rows| Ok(duplicates(rows, None, 1_000)?)).await.unwrap();
     let Some(found) = looked.found else { return false };
@@ -30,7 +30,8 @@ async fn join(filer: &Arc<Postgres>) -> bool {
     matches!(merged, Reply::Swept { done: 1.., .. })
 }
 
-/// Condemns what nobody has, and says which needles are deleted for that. Forgets them, or is cut off before.
+/// Marks unreferenced copies and returns those whose needles would be deleted. Without `forgets`, simulates a
+/// crash before their rows are removed.
 async fn collect(filer: &Arc<Postgres>, forgets: bool) -> Vec<CopyId> {
     work(filer, Op::Condemn { grace_ms: 0, max: 5 }).await;
     let found = filer.query(|rows| Ok(condemned(rows, &Cursor::start(), 100)?)).await.unwrap();
@@ -60,7 +61,8 @@ fn merger_and_collector_race_uploads_and_deletes_and_no_needle_is_missed_or_left
                         2 => Action::PutFile(put(&path, without_copy(content))),
                         _ => Action::PutFile(put(&path, with_copy(content, u128::from(n) + 10))),
                     };
-                    // What is refused was not there, or its copy was condemned: a gateway sends the bytes again.
+                    // Rejections are expected, for a missing file or a copy marked for deletion. A gateway
+                    // would resend the bytes.
                     filer.propose(client(tenant, 9, n, action)).await.unwrap();
                 }
             })
@@ -133,7 +135,7 @@ fn the_index_of_shared_contents_lacks_nothing_that_came_while_it_was_brought_in(
             }
         };
         let steps = async {
-            // Some contents are shared between any two steps.
+            // Let some contents be merged between every two steps.
             let more = async || {
                 let from = shared.load(Ordering::Relaxed);
                 while shared.load(Ordering::Relaxed) < from + 5 {
@@ -174,7 +176,7 @@ fn the_index_of_shared_contents_lacks_nothing_that_came_while_it_was_brought_in(
     }
 }
 
-/// Before, it could write what it had read over what the merger had noted since.
+/// Regression test: the fill must not overwrite a concurrent merge's index row with stale data.
 #[test]
 fn the_index_of_shared_contents_is_filled_while_nobody_works_alone() {
     let server = Server::shared();
