@@ -1,13 +1,13 @@
-//! Asking before something is done that can't be undone.
+//! Confirmation prompts for irreversible actions.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use hay_command::Stop;
 
-/// Asks `question`, unless `yes` was said beforehand. Any answer but yes ends the command, which says `declined`: that nothing was done.
+/// Asks `question`, unless `yes` is already set.
 ///
 /// # Errors
-/// Another answer, and those of [`is_confirmed`].
+/// Any answer but yes fails with the message `declined`. See also [`is_confirmed`].
 pub fn confirm(yes: bool, question: &str, unasked: &str, declined: &str) -> Result<(), Stop> {
     if yes || is_confirmed(question, unasked)? {
         return Ok(());
@@ -15,15 +15,15 @@ pub fn confirm(yes: bool, question: &str, unasked: &str, declined: &str) -> Resu
     Err(Stop { code: "declined".into(), ..Stop::local(declined) })
 }
 
-/// Whether the answer to `question` is yes. Where there is no terminal to ask on, says `unasked`.
+/// Asks `question` and returns whether the answer is yes.
 ///
 /// # Errors
-/// No terminal, or one that can't be read.
+/// Fails with the message `unasked` if stdin is not a terminal.
 pub fn is_confirmed(question: &str, unasked: &str) -> Result<bool, Stop> {
     if !io::stdin().is_terminal() {
         return Err(Stop::usage(unasked));
     }
-    // The question goes to stderr: stdout may be a file.
+    // Prompt on stderr, because stdout may be redirected.
     let mut stderr = io::stderr().lock();
     write!(stderr, "{question} [y/N] ")?;
     stderr.flush()?;

@@ -15,7 +15,7 @@ mod tests;
 
 use std::process::ExitCode;
 
-/// Parses the command line, runs the command, and says how it went.
+/// Parses the command line, runs the command and returns its exit code.
 pub fn main() -> ExitCode {
     hay_server::allocator::tune();
     run::main()

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// A member that is said to be lost has so long to answer, before another goes on alone.
+/// How long `hay cluster go-on-alone` waits for a supposedly lost member to respond.
 pub const LOST_MEMBER_ASKED: Duration = Duration::from_secs(3);
 
-/// Volumes that one command has repaired, verified or compacted.
+/// Maximum number of volumes that one command repairs, verifies or compacts.
 pub const VOLUMES_ASKED_AT_ONCE: usize = 1_000;
 
-/// Volumes that are looked through at once for backups.
+/// Maximum number of volumes scanned concurrently for backups.
 pub const BACKUP_LOOKS_MAX: usize = 8;

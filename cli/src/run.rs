@@ -1,4 +1,4 @@
-//! From the command line to an action, and from its end to an exit code.
+//! Dispatches the parsed command line to a command, and converts its result to an exit code.
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -24,7 +24,7 @@ use crate::flags::{
 };
 use crate::{admin, files, offline};
 
-/// Runs the process's own command line.
+/// Runs the command given in the process's arguments.
 pub fn main() -> ExitCode {
     let cli = match parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
@@ -44,12 +44,12 @@ pub fn main() -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
-/// clap prints help and usage errors itself and ends with 0 or 2.
+/// Parses the arguments. For help and usage errors, clap prints the message and exits with 0 or 2.
 fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let command = trimmed(roles::with_settings(Cli::command(), &arguments)?);
     let matches = command.get_matches_from(arguments);
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    // Who names a file means its token, and not one that the environment has for other commands: it may open another tenant's tree.
+    // An explicit `--credentials` overrides `HAY_TOKEN`, which may belong to another tenant.
     let is_typed = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
     if is_typed("credentials") && !is_typed("token") {
         cli.global.token = None;
@@ -64,7 +64,7 @@ fn report(out: Output, stop: &Stop) {
     out.note(format_args!("hay: {}", stop.message));
     if out.json() {
         let error = serde_json::json!({ "error": { "code": stop.code, "message": stop.message } });
-        // The exit code says it in any case.
+        // If this write fails, the exit code still reports the error.
         let _ = out.value(&error);
     }
 }
@@ -314,7 +314,7 @@ fn block_on(action: impl Future<Output = Result<Exit, Stop>>) -> Result<Exit, St
         .build()
         .map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
     let ended = runtime.block_on(action);
-    // Blocking readers that nobody waits for must not hold the exit up.
+    // Abandoned blocking readers must not delay the exit.
     runtime.shutdown_background();
     ended
 }

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::fields::{list, number, size, text};
 use crate::ask::confirm;
 
-/// Enters the volumes in the masters' map that servers have and the masters know nothing of, or merges what is left over into others. Shown before
-/// anybody is asked.
+/// Adds volumes that exist on volume servers to the masters' map, or merges left-over volumes into those that
+/// reused their ids. Shows a dry run before asking for confirmation.
 pub async fn adopt_volumes(
     (dry_run, merge): (bool, bool),
     yes: bool,

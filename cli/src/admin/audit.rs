@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::fields::{table, text};
 use crate::flags::AuditListArgs;
 
-/// Prints records, page by page.
+/// Prints the matching audit records, one page at a time.
 pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, Stop> {
     let AuditListArgs { tenant, principal, since, until, path } = args;
     let wanted = AuditFilter { tenant, principal, since, until, path };
@@ -40,7 +40,7 @@ fn print(records: &[Value], json: bool) -> io::Result<()> {
 
 fn line(record: &Value) -> String {
     let field = |name| text(record, name);
-    // Missing texts show as a dash.
+    // `text` renders a missing field as a dash.
     let tenant = Some(field("tenant")).filter(|tenant| tenant != "-").unwrap_or_else(|| "cluster".to_owned());
     if record.get("problem").is_some() {
         return format!("{tenant}  {}: see `hay audit verify`", field("problem"));
@@ -59,7 +59,7 @@ fn line(record: &Value) -> String {
     )
 }
 
-/// Verifies all that the caller may see, or one tenant's.
+/// Verifies one tenant's audit chains, or all that the caller may see.
 pub async fn audit_verify(tenant: Option<String>, heads: Vec<Head>, context: Context) -> Result<Exit, Stop> {
     let wanted = AuditFilter { tenant, ..AuditFilter::default() };
     let mut verified = Verified { noted: Noted::new(heads), under_way: None, chains: Vec::new() };
@@ -101,7 +101,7 @@ pub async fn audit_verify(tenant: Option<String>, heads: Vec<Head>, context: Con
     Ok(if is_whole { Exit::Ok } else { Exit::Failed })
 }
 
-/// A chain that was looked at to its end.
+/// The result of verifying one chain to its end.
 struct Seen {
     chain: Chain,
     dropped: Head,
@@ -127,7 +127,7 @@ impl Seen {
 
 struct Verified {
     noted: Noted,
-    /// The chain of which more is to come.
+    /// The chain that continues on the next page.
     under_way: Option<(Chain, Verifier)>,
     chains: Vec<Seen>,
 }
@@ -239,14 +239,14 @@ mod tests {
             vec![page(&records[..2], (none, head), Some("00")), page(&records[2..], (none, head), None)]
         };
         assert_eq!(verify(pages(&records, head), &[heads[1], heads[4]]).await, Exit::Ok);
-        // Some went while it was looked at.
+        // Some records expired between the two pages.
         let later =
             vec![page(&records[..2], (none, head), Some("00")), page(&records[4..], (heads[4], head), None)];
         assert_eq!(verify(later, &[]).await, Exit::Ok);
         let mut without = records.clone();
         without.remove(2);
         assert_eq!(verify(pages(&without, head), &[]).await, Exit::Failed);
-        // Cut off together with its end: only who noted that finds out.
+        // Truncating the chain and rewinding its head can be detected only with a saved head.
         assert_eq!(verify(pages(&records[..4], heads[4]), &[]).await, Exit::Ok);
         assert_eq!(verify(pages(&records[..4], heads[4]), &[head]).await, Exit::Failed);
     }

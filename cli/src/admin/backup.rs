@@ -18,10 +18,10 @@ use crate::ask::confirm;
 use crate::flags::BackupArgs;
 use crate::offline::{MANIFEST, Manifest, ROWS, sum};
 
-/// While the filer writes a backup it is asked this often how far it is.
+/// Polling interval while the filer writes a backup.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Makes a backup, lists those that are kept, or releases one.
+/// Takes a backup, lists the retained backups, or releases one.
 pub async fn backup(args: BackupArgs, context: Context) -> Result<Exit, Stop> {
     match (args.to, args.release) {
         _ if args.into_volumes => into_volumes(args.keep, &context).await,
@@ -31,7 +31,7 @@ pub async fn backup(args: BackupArgs, context: Context) -> Result<Exit, Stop> {
     }
 }
 
-/// Has nothing more kept for a backup. One that is not kept is released already, so nobody is asked about it.
+/// Releases a backup. An unknown id counts as already released and needs no confirmation.
 async fn release(id: BackupId, (dry_run, yes): (bool, bool), context: &Context) -> Result<Exit, Stop> {
     let (id, kept) = (id.to_string(), context.client.backups().await?);
     let found = list(&kept, &["backups"]).iter().find(|backup| text(backup, "id") == id);
@@ -58,11 +58,12 @@ async fn release(id: BackupId, (dry_run, yes): (bool, bool), context: &Context) 
     Ok(Exit::Ok)
 }
 
-/// What can't be had back once a backup is released.
+/// Describes the data that releasing `backup` would permanently delete.
 fn loss(backup: &Value) -> String {
     let is_in_volumes = backup.get("in_volumes").and_then(Value::as_bool) == Some(true);
     let more = match backup.get("left_s").and_then(Value::as_u64) {
-        // Only one that the metadata came from is kept without an end. What was stored since then is named by nothing else.
+        // Only a backup that the metadata was restored from has no expiry. It is all that protects contents
+        // stored after it.
         None => ", and so may be what was stored after it and has no name",
         Some(_) if is_in_volumes => ", and so is the backup itself",
         Some(_) => "",
@@ -99,11 +100,11 @@ fn told(path: &Path) -> impl Fn(std::io::Error) -> Stop {
 }
 
 async fn make(to: &Path, keep: Duration, context: &Context) -> Result<Exit, Stop> {
-    // It names every file of all tenants.
+    // Owner-only, because the backup lists every tenant's files.
     std::fs::DirBuilder::new().mode(0o700).create(to).map_err(told(to))?;
     let cluster = context.client.cluster().await?;
     let id = BackupId::from_random(context.client.random().u128()).to_string();
-    // As of now, and not of when it is here: rather too early than too late.
+    // Compute the expiry before the backup starts, so that it errs on the early side.
     let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
     let kept_until = Some(show_time(context.clock.wall_ms().saturating_add(keep_ms)));
     let made = async {
@@ -113,7 +114,7 @@ async fn make(to: &Path, keep: Duration, context: &Context) -> Result<Exit, Stop
     let (bytes, taken) = match made.await {
         Ok(made) => made,
         Err(stop) => {
-            // Nothing has to be kept for what nobody has.
+            // Release the failed backup so that it pins no contents.
             let _ = context.client.release_backup(&id).await;
             return Err(stop);
         }
@@ -122,7 +123,7 @@ async fn make(to: &Path, keep: Duration, context: &Context) -> Result<Exit, Stop
     let cluster = text(&cluster, "cluster");
     let manifest = Manifest { format: 1, id, cluster, taken, kept_until, bytes, sha256, master_key: None };
     let written = serde_json::to_vec_pretty(&manifest).map_err(std::io::Error::from)?;
-    // Last of all: without it this is no backup.
+    // The manifest is written last and marks the backup as complete.
     let path = to.join(MANIFEST);
     atomic_publish(&RealDisk, &path, &[&written[..], b"\n"].concat()).map_err(told(&path))?;
     if context.out.json() {
@@ -140,7 +141,7 @@ async fn make(to: &Path, keep: Duration, context: &Context) -> Result<Exit, Stop
     Ok(Exit::Ok)
 }
 
-/// Makes a backup that stands in the cluster's own volumes.
+/// Takes a backup and stores it in the cluster's own volumes.
 async fn into_volumes(keep: Duration, context: &Context) -> Result<Exit, Stop> {
     let id = BackupId::from_random(context.client.random().u128()).to_string();
     let made = async {
@@ -150,7 +151,7 @@ async fn into_volumes(keep: Duration, context: &Context) -> Result<Exit, Stop> {
     let (found, stored) = match made.await {
         Ok(made) => made,
         Err(stop) => {
-            // What is stored of it goes with it.
+            // Releasing the backup also deletes the parts stored so far.
             let _ = context.client.release_backup(&id).await;
             return Err(stop);
         }
@@ -185,28 +186,28 @@ async fn into_volumes(keep: Duration, context: &Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Where the parts of a backup are, and what opens them.
+/// The volumes that hold a backup's parts, and the master key that encrypts them.
 #[derive(Default)]
 struct Stored {
     volumes: BTreeSet<u64>,
     master_key: Option<String>,
 }
 
-/// Has a backup stored part by part. Gives what the filer says of it, and where it is.
+/// Stores a backup in volumes, part by part. Returns the filer's description of it and its location.
 async fn store(id: &str, context: &Context) -> Result<(Value, Stored), Stop> {
     let found = written(id, context).await?;
     let bytes = found.get("bytes").and_then(Value::as_u64).unwrap_or_default();
     let progress = if context.out.json() { Progress::hidden() } else { Progress::new("backup") };
     progress.expect(bytes);
     let (mut stored, mut masters) = (Stored::default(), BTreeSet::new());
-    // What says what the others are comes last: with it the backup is whole.
+    // The manifest (`None`) is stored last and marks the backup as complete.
     for part in (1..=BackupPart::count(bytes)).map(Some).chain([None]) {
         let answer = context.client.store_backup_part(id, part).await?;
         stored.volumes.extend(answer.get("volume").and_then(Value::as_u64));
         stored.master_key = answer.get("master_key").and_then(Value::as_str).map(str::to_owned);
         masters.insert(stored.master_key.clone());
         if masters.len() > 1 {
-            // It would take all of them, and only one is named to those who have to keep it.
+            // A restore would need all of these keys, but the operator is told to keep only one.
             return Err(Stop::local(
                 "the master key was changed, or contents began to be encrypted, while the backup was made: make it anew",
             ));
@@ -214,12 +215,13 @@ async fn store(id: &str, context: &Context) -> Result<(Value, Stored), Stop> {
         progress.advance(answer.get("bytes").and_then(Value::as_u64).unwrap_or_default());
     }
     progress.finish();
-    // Whoever has read to the end needs the filer's file no more. The backup is whole without that, and the file goes by itself.
+    // Reading at the end lets the filer delete its export file. Errors do not matter: the backup is complete,
+    // and the file is removed eventually.
     let _ = context.client.backup_rows(id, bytes).await;
     Ok((found, stored))
 }
 
-/// Waits until the filer has written the backup. Gives what it says of it.
+/// Waits until the filer has exported the backup, and returns the filer's description of it.
 async fn written(id: &str, context: &Context) -> Result<Value, Stop> {
     loop {
         let kept = context.client.backups().await?;
@@ -240,7 +242,7 @@ async fn written(id: &str, context: &Context) -> Result<Value, Stop> {
     }
 }
 
-/// Brings a backup. Gives its bytes and when it was taken.
+/// Downloads and verifies a backup. Returns its size in bytes and the time it was taken.
 async fn fetch(to: &Path, id: &str, context: &Context) -> Result<(u64, String), Stop> {
     let found = written(id, context).await?;
     let bytes = found.get("bytes").and_then(Value::as_u64).unwrap_or_default();
@@ -282,7 +284,7 @@ mod tests {
         let id = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
         let kept = json!({ "backups": [{ "id": id, "left_s": 60 }] });
         let others = json!({ "backups": [{ "id": "another", "left_s": 60 }] });
-        // However it is written.
+        // The id is case-insensitive.
         let typed = id.to_uppercase();
         for (flag, kept, requests) in [("--dry-run", &kept, 1), ("--yes", &others, 1), ("--yes", &kept, 2)] {
             let answers =

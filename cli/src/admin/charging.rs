@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::fields::{list, size, table, text};
 use crate::flags::{SharedContentsArgs, UsageReportArgs};
 
-/// A day of a report, or all of it. More than 64 bits are used, which other readers of JSON round.
+/// One day of a usage report, or its total. Byte-hours can exceed 64 bits, which generic JSON parsers would
+/// round.
 #[derive(Debug, Deserialize)]
 struct Used {
     day: Option<String>,
@@ -29,7 +30,7 @@ struct Report {
     total: Used,
 }
 
-/// What a tenant has used.
+/// Prints a tenant's usage report.
 pub async fn usage_report(args: UsageReportArgs, context: Context) -> Result<Exit, Stop> {
     if args.csv && context.out.json() {
         return Err(Stop::usage("a report is either a table with commas or JSON: leave out --csv or --json"));
@@ -38,7 +39,7 @@ pub async fn usage_report(args: UsageReportArgs, context: Context) -> Result<Exi
     let days = (args.from.as_deref(), args.to.as_deref());
     let written = context.client.usage_report(args.tenant.as_deref(), days, format).await?;
     if args.csv || context.out.json() {
-        // As it came: no number is rounded on the way.
+        // Pass the response through unparsed, so that no number is rounded.
         let mut out = std::io::stdout().lock();
         out.write_all(written.strip_suffix(b"\n").unwrap_or(&written))?;
         out.write_all(b"\n")?;
@@ -67,7 +68,7 @@ fn row(used: &Used) -> [String; 7] {
     ]
 }
 
-/// How tenants are charged; with a mode it is said first.
+/// Prints the charging mode, after setting it if `mode` is given.
 pub async fn usage_charging(mode: Option<&str>, context: Context) -> Result<Exit, Stop> {
     let state = context.client.charging(mode).await?;
     if context.out.json() {
@@ -82,7 +83,7 @@ pub async fn usage_charging(mode: Option<&str>, context: Context) -> Result<Exit
     Ok(Exit::Ok)
 }
 
-/// Who refers to a content, or to all contents of a file.
+/// Shows which tenants reference a content, or each content of a file.
 pub async fn usage_content(what: &str, context: Context) -> Result<Exit, Stop> {
     let hashes = match what.len() == 64 && what.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         true => vec![what.to_owned()],
@@ -92,7 +93,7 @@ pub async fn usage_content(what: &str, context: Context) -> Result<Exit, Stop> {
     for hash in hashes {
         let content = context.client.content(&hash).await?;
         if context.out.json() {
-            // A line for each: a large file has many, and who has seen enough waits for no more.
+            // Stream one line per content: a large file has many, and the reader may stop early.
             writeln!(std::io::stdout().lock(), "{content}")?;
             continue;
         }
@@ -123,7 +124,7 @@ async fn contents_of(path: &str, context: &Context) -> Result<Vec<String>, Stop>
     }
 }
 
-/// Contents that a tenant has from others by shares, or that others have from it.
+/// Lists the contents that a tenant imported, or that others imported from it.
 pub async fn share_contents(args: SharedContentsArgs, context: Context) -> Result<Exit, Stop> {
     let tenant = args.tenant.as_deref().unwrap_or_default();
     let wanted = (args.to_others, args.hash.as_deref().unwrap_or_default());

@@ -1,5 +1,5 @@
-//! `hay volume verify` and `hay volume compact`: begun on every server of each volume, and followed to the end where that is asked
-//! for.
+//! `hay volume verify` and `hay volume compact`: starts the background job on every replica and optionally
+//! waits for the results.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use super::fields::{list, size, text};
 use super::volume::first_volumes;
 use crate::flags::ChoreArgs;
 
-/// Between two looks at what goes on: this long, then twice as long each time …
+/// Initial polling interval. It doubles after each poll.
 const LOOK_FIRST: Duration = Duration::from_millis(100);
-/// … but no longer than this.
+/// Maximum polling interval.
 const LOOK_MAX: Duration = Duration::from_secs(1);
-/// A server that has said nothing at so many looks in a row is not waited for.
+/// Stop waiting for a server after this many consecutive failed polls.
 const SILENT_LOOKS_MAX: u32 = 60;
 
-/// What is done to volumes.
+/// A background job that volume servers run on a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Chore {
-    /// They are read to their ends.
+    /// Scrub: read the whole volume and verify its checksums.
     Verify,
-    /// They are written anew without what was deleted.
+    /// Rewrite the volume without its deleted needles.
     Compact,
 }
 
 impl Chore {
-    /// As the interface calls it.
+    /// The name of the job in the HTTP API.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Verify => "verify",
@@ -43,7 +43,7 @@ impl Chore {
         }
     }
 
-    /// Whether a volume is one of all those for which there is anything to do.
+    /// Whether `--all` includes this volume.
     fn is_for(self, volume: &Value) -> bool {
         let is = |state: &str| volume.get("state").and_then(Value::as_str) == Some(state);
         let garbage = volume.get("garbage_bytes").and_then(Value::as_u64);
@@ -54,7 +54,7 @@ impl Chore {
     }
 }
 
-/// Begins it, and with `--wait` says what came of it.
+/// Starts the job and, with `--wait`, reports its result.
 pub async fn volume_chore(chore: Chore, args: ChoreArgs, context: Context) -> Result<Exit, Stop> {
     let (ids, and_more) = match args.all {
         true => first_volumes(args.after.into(), false, |volume| chore.is_for(volume), &context).await?,
@@ -91,7 +91,7 @@ pub async fn volume_chore(chore: Chore, args: ChoreArgs, context: Context) -> Re
     Ok(exit(&works, failed.len()))
 }
 
-/// Servers do one volume at a time, in the order in which they were asked.
+/// Waits for the volumes in request order, which is the order in which each server processes them.
 async fn follow(chore: Chore, works: &mut [Work], context: &Context) -> Result<(), Stop> {
     let progress = match (context.out.json(), chore) {
         (true, _) => Progress::hidden(),
@@ -109,7 +109,8 @@ async fn follow(chore: Chore, works: &mut [Work], context: &Context) -> Result<(
     followed.map_err(|stop| stop.about("the servers go on, and what comes of it is not known here"))
 }
 
-/// Damage is told before anything else; then whether all, some or none could do it.
+/// Corruption always means failure. Otherwise the exit code reflects whether all, some or no servers
+/// succeeded.
 fn exit(works: &[Work], failed: usize) -> Exit {
     let servers = || works.iter().flat_map(|work| &work.servers);
     let well = servers().filter(|server| server.is_well()).count();
@@ -122,18 +123,18 @@ fn exit(works: &[Work], failed: usize) -> Exit {
     }
 }
 
-/// The servers that have a copy of one volume.
+/// The job's state on all replicas of one volume.
 struct Work {
     volume: u64,
     servers: Vec<Server>,
 }
 
-/// One of them, as it was heard of last.
+/// The last reported state of the job on one server.
 struct Server {
     said: Value,
-    /// Looks in a row at which it said nothing.
+    /// Number of consecutive failed polls.
     silent: u32,
-    /// Bytes that the progress has counted: of so many, so many.
+    /// Total (`of`) and completed (`done`) bytes already added to the progress bar.
     of: u64,
     done: u64,
 }
@@ -141,7 +142,7 @@ struct Server {
 impl Work {
     fn begun(volume: u64, answer: &Value) -> Self {
         let server = |said: &Value| {
-            // One that does not take it on now is not asked again.
+            // A server that rejects the job is not polled.
             let silent = if is_problem(said) { SILENT_LOOKS_MAX } else { 0 };
             Server { said: said.clone(), silent, of: 0, done: 0 }
         };
@@ -185,12 +186,13 @@ impl Server {
         matches!(self.state(), Some("done" | "failed")) || self.silent >= SILENT_LOOKS_MAX
     }
 
-    /// It has done it, or will.
+    /// Whether the job has succeeded or is still on track.
     fn is_well(&self) -> bool {
         matches!(self.state(), Some("waiting" | "running" | "done")) && self.silent < SILENT_LOOKS_MAX
     }
 
-    /// Damaged needles that it has met. What it met the last time is no news.
+    /// Number of corrupt needles found. Until the job ends, the reported count is from the previous run and
+    /// is ignored.
     fn damaged(&self) -> u64 {
         let met = self.said.get("damaged").and_then(Value::as_u64).unwrap_or(0);
         if matches!(self.state(), Some("done" | "failed")) { met } else { 0 }
@@ -247,8 +249,8 @@ impl Server {
     }
 }
 
-/// What the servers of a volume do with it in the background, or did last. What can't be had is left out: the rest is of use
-/// without it.
+/// Fetches the current or last background jobs of a volume's replicas. Failed requests are skipped, because
+/// the rest of the output is still useful.
 pub(super) async fn background(volume: u64, context: &Context) -> Vec<(Chore, Value)> {
     let mut works = Vec::new();
     for chore in [Chore::Verify, Chore::Compact] {
@@ -259,7 +261,7 @@ pub(super) async fn background(volume: u64, context: &Context) -> Vec<(Chore, Va
     works
 }
 
-/// The same for people.
+/// Formats the state of a job on each server for display.
 pub(super) fn background_lines(chore: Chore, servers: &Value) -> Vec<String> {
     let line = |server: &Value| {
         let (address, done, result) = (text(server, "address"), chore.done(), text(server, "result"));
@@ -278,7 +280,7 @@ pub(super) fn background_lines(chore: Chore, servers: &Value) -> Vec<String> {
     servers.as_array().into_iter().flatten().filter_map(line).collect()
 }
 
-/// Whether a server has said why it does not do it, or somebody for it that it says nothing.
+/// Whether the server rejected the job or did not respond.
 fn is_problem(said: &Value) -> bool {
     said.get("problem").is_some_and(Value::is_string)
 }
@@ -318,7 +320,7 @@ mod tests {
         let script = vec![
             said(&json!([server("a", "waiting", 0), server("b", "waiting", 0)])),
             said(&json!([server("a", "done", 0), server("b", "running", 0)])),
-            // The first one has begun with something else that is of no interest.
+            // Server `a` has started another run, which must be ignored.
             said(&json!([server("a", "running", 5), server("b", "done", 0)])),
         ];
         let (ended, log) = run(script, true).await;

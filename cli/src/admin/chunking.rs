@@ -6,7 +6,7 @@ use hay_http_client::remote::RemotePath;
 use super::encryption::{say, say_all};
 use crate::flags::ChunkingCommand;
 
-/// Says how files are cut, or shows it.
+/// Sets or shows a chunking policy.
 pub async fn chunking(command: ChunkingCommand, context: Context) -> Result<Exit, Stop> {
     let (ChunkingCommand::Set { path, .. } | ChunkingCommand::Show { path }) = &command;
     let path = RemotePath::parse(path)?;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::fields::{at, list, size, table, text};
 use super::members::lacks;
 
-/// Masters, volume servers and metadata at a glance.
+/// Prints an overview of the masters, volume servers and metadata.
 pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
     let status = match context.client.cluster().await {
         Ok(status) => status,
@@ -26,7 +26,8 @@ pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Who may ask is known to the filer. Without it there is what a gateway tells everybody: who can't do its work, and why.
+/// Adds the gateway's public readiness report to `error`. The status needs a filer for authentication, so it
+/// is unavailable when the filers are down.
 async fn unknown(error: ApiError, context: &Context) -> Stop {
     let readiness = context.client.ready().await.err();
     let told = readiness.map(|readiness| format!("{error}; {readiness}"));
@@ -80,7 +81,7 @@ fn print(out: Output, status: &Value) -> std::io::Result<()> {
     lines.try_for_each(|line| out.line(format_args!("{line}")))
 }
 
-/// Small contents that are in the metadata.
+/// Status lines for small contents staged in the metadata.
 fn staging(filer: &Value) -> Vec<String> {
     let Some(staging) = filer.get("staging").filter(|staging| staging.is_object()) else { return Vec::new() };
     let takes = match staging.get("bytes_max").and_then(Value::as_u64) {
@@ -96,7 +97,7 @@ fn staging(filer: &Value) -> Vec<String> {
     lines
 }
 
-/// How the room of removed files comes back.
+/// Status lines for garbage collection.
 fn garbage(filer: &Value) -> Vec<String> {
     let Some(garbage) = filer.get("garbage").filter(|garbage| garbage.is_object()) else { return Vec::new() };
     let number = |of: &Value, name: &str| of.get(name).and_then(Value::as_u64);
@@ -125,7 +126,7 @@ fn garbage(filer: &Value) -> Vec<String> {
     lines
 }
 
-/// How copies that several tenants have of one content are joined.
+/// Status lines for the job that merges duplicate copies across tenants.
 fn merger(filer: &Value) -> Vec<String> {
     let Some(merger) = filer.get("merger").filter(|merger| merger.is_object()) else { return Vec::new() };
     let pass = match merger.get("ended_ms").and_then(Value::as_u64) {
@@ -143,7 +144,7 @@ fn merger(filer: &Value) -> Vec<String> {
     lines
 }
 
-/// What was compared of volumes and records.
+/// Status line for the consistency check between volumes and metadata.
 fn reconciler(filer: &Value) -> Vec<String> {
     let Some(told) = filer.get("reconciler").filter(|told| told.is_object()) else { return Vec::new() };
     let Some(last_ms) = told.get("last_ms").and_then(Value::as_u64) else {
@@ -202,7 +203,7 @@ fn summary(status: &Value) -> Vec<String> {
     lines
 }
 
-/// Members that their leader does not hear, and why.
+/// Warnings for the members that their leader cannot reach.
 fn unheard(status: &Value, group: &str) -> Vec<String> {
     let line = |member: &Value| {
         let problem = member.get("problem").and_then(Value::as_str)?;
@@ -211,7 +212,7 @@ fn unheard(status: &Value, group: &str) -> Vec<String> {
     list(status, &[group]).iter().filter_map(line).collect()
 }
 
-/// Of the servers that live.
+/// Explains why each live volume server that gets no new volumes is excluded.
 fn without_new_volumes(status: &Value) -> Vec<String> {
     let lives = |node: &&Value| node.get("alive").and_then(Value::as_bool) == Some(true);
     let nodes = list(status, &["nodes"]).iter().filter(lives);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::fields::{list, text};
 use crate::flags::Contents;
 
-/// Has further writable volumes made: of one class, or as many of each.
+/// Creates `count` writable volumes of one size class, or of each class.
 pub async fn volume_create(contents: Option<Contents>, count: u32, context: Context) -> Result<Exit, Stop> {
     let classes = match contents {
         Some(only) => vec![only],

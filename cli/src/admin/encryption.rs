@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::fields::{list, table, text};
 use crate::flags::EncryptionCommand;
 
-/// Runs one of the commands that ask a gateway.
+/// Runs an encryption subcommand.
 pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<Exit, Stop> {
     match command {
         EncryptionCommand::Set { path, encryption } => {
@@ -47,7 +47,8 @@ pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<
     }
 }
 
-/// What holds at a path, and all that is said in its tree. `what`: the name of that.
+/// Prints the policy that applies to a path, then all policies in its tree. `what` is the policy's JSON
+/// field.
 pub fn say_all(told: &Value, what: &str, out: Output) -> Result<Exit, Stop> {
     say(told, what, out)?;
     let said = list(told, &["directories"]);
@@ -61,7 +62,7 @@ pub fn say_all(told: &Value, what: &str, out: Output) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// What holds at a path.
+/// Prints the policy that applies to a path.
 pub fn say(told: &Value, what: &str, out: Output) -> Result<Exit, Stop> {
     if out.json() {
         out.value(told)?;
@@ -101,7 +102,8 @@ async fn status(context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Makes a master key. What a file has already stays: it may be the only copy.
+/// Appends a new master key to `file`. Existing keys are never overwritten, since this may be their only
+/// copy.
 pub fn new_master_key(file: &Path, out: Output) -> Result<Exit, Stop> {
     let wrong = |error| Stop::local(format!("{}: {error}", file.display()));
     let random = SystemRandom::shared()
@@ -113,7 +115,7 @@ pub fn new_master_key(file: &Path, out: Output) -> Result<Exit, Stop> {
     let keys = keys.map_err(|error| Stop::local(format!("{} is left as it is: {error}", file.display())))?;
     let mut opened = OpenOptions::new().append(true).create(true).mode(0o600).open(file).map_err(wrong)?;
     opened.write_all(format!("{gap}{line}\n").as_bytes()).and_then(|()| opened.sync_all()).map_err(wrong)?;
-    // Its name as well: what is encrypted from now on may outlast a power cut.
+    // Sync the directory entry too, so that a power loss cannot leave encrypted data without its key.
     let above = file.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(above).and_then(|above| above.sync_all()).map_err(wrong)?;
     let names: Vec<&str> = keys.names().collect();

@@ -1,14 +1,15 @@
-//! Fields of an answer for people. What is missing shows as a dash: an older server is no error.
+//! Formats fields of JSON responses for display. A missing field is shown as a dash, so older servers cause
+//! no errors.
 
 use hay_common::text::shown;
 use serde_json::Value;
 
-/// A field, by a path of names.
+/// Looks up a nested field.
 pub fn at<'v>(value: &'v Value, path: &[&str]) -> Option<&'v Value> {
     path.iter().try_fold(value, |value, name| value.get(name))
 }
 
-/// A field as text.
+/// Formats a field as text, escaping control characters.
 pub fn text(value: &Value, name: &str) -> String {
     match value.get(name) {
         None | Some(Value::Null) => "-".to_owned(),
@@ -18,22 +19,22 @@ pub fn text(value: &Value, name: &str) -> String {
     }
 }
 
-/// A field that is a number; 0 where it is missing.
+/// Returns a numeric field, or 0 if it is missing.
 pub fn number(value: &Value, name: &str) -> u64 {
     value.get(name).and_then(Value::as_u64).unwrap_or_default()
 }
 
-/// A field as a size.
+/// Formats a field as a byte size.
 pub fn size(value: &Value, name: &str) -> String {
     value.get(name).and_then(Value::as_u64).map_or_else(|| "-".to_owned(), hay_common::units::show_bytes)
 }
 
-/// A field that is a list.
+/// Returns a nested array, or an empty slice if it is missing.
 pub fn list<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
     at(value, path).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-/// A table without lines around it.
+/// Creates a table without borders.
 pub fn table(head: &[&str]) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(head);

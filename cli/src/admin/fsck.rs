@@ -1,4 +1,4 @@
-//! `hay fsck --cluster`: whether volumes and records fit.
+//! `hay fsck --cluster`: checks that the volumes and the metadata are consistent.
 
 use hay_command::{Context, Exit, Stop};
 use hay_common::text::shown;
@@ -10,10 +10,10 @@ use super::volume::first_volumes;
 use crate::ask::is_confirmed;
 use crate::flags::FsckArgs;
 
-/// So many contents that can't be read are named.
+/// Maximum number of unreadable contents to list.
 const NAMED_MAX: usize = 100;
 
-/// What volumes hold that no record names.
+/// Totals of the scan for orphan needles, which no metadata references.
 #[derive(Debug, Default)]
 struct Strays {
     needles: u64,
@@ -21,11 +21,11 @@ struct Strays {
     bytes: u64,
     young: u64,
     removed: u64,
-    /// Volumes that could not be compared, and why.
+    /// Volumes that could not be checked, with the reasons.
     problems: Vec<Value>,
 }
 
-/// Compares volumes and records of a running cluster, and has deleted what nothing names, where that is asked for.
+/// Checks a running cluster and, with `--repair`, deletes orphan needles.
 pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Stop> {
     let volumes = sealed_volumes(&context).await?;
     let mut strays = compare(&volumes, false, &context).await?;
@@ -60,7 +60,7 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Stop
     Ok(if is_well { Exit::Ok } else { Exit::Failed })
 }
 
-/// All of them: each is a page of calls, however many there are.
+/// Returns the ids of all sealed volumes, following pagination to the end.
 async fn sealed_volumes(context: &Context) -> Result<Vec<u64>, Stop> {
     let is_sealed = |volume: &Value| volume.get("state").and_then(Value::as_str) == Some("sealed");
     let mut volumes: Vec<u64> = Vec::new();
@@ -116,13 +116,13 @@ async fn compare(volumes: &[u64], remove: bool, context: &Context) -> Result<Str
     Ok(strays)
 }
 
-/// The contents that files need.
+/// Results of reading the contents that files reference.
 #[derive(Debug, Default)]
 struct Contents {
     tried: u64,
-    /// So many could not be read …
+    /// Number of unreadable copies.
     unread: u64,
-    /// … the first of which are these.
+    /// The first `NAMED_MAX` unreadable copies.
     first_unread: Vec<Value>,
 }
 
@@ -194,7 +194,7 @@ mod tests {
             let body = json!({ "volumes": volumes, "next": next, "version": 1 }).to_string();
             Act::Answer(answer("200 OK", "", body.as_bytes()))
         };
-        // The first page is longer than what is taken of it at once.
+        // The first page has more volumes than `first_volumes` returns in one call.
         let script = vec![page(1..1_101, Some(1_100)), page(1_002..1_301, None)];
         let (client, _) = play(script).await;
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };

@@ -14,7 +14,7 @@ use super::fields::{list, table, text};
 use super::people::done;
 use crate::ask::confirm;
 
-/// All keys of a tenant.
+/// Fetches all keys of a tenant.
 async fn keys_of(tenant: &str, context: &Context) -> Result<Vec<Value>, Stop> {
     let mut keys: Vec<Value> = Vec::new();
     let mut after = String::new();
@@ -28,13 +28,13 @@ async fn keys_of(tenant: &str, context: &Context) -> Result<Vec<Value>, Stop> {
     }
 }
 
-/// What a key may do, for people.
+/// Describes a key's access level.
 fn may(key: &Value) -> String {
     let administers = key.get("administrator").and_then(Value::as_bool) == Some(true);
     if administers { "administer".to_owned() } else { text(key, "access") }
 }
 
-/// The keys of a tenant.
+/// Lists a tenant's keys.
 pub async fn key_list(tenant: &str, context: Context) -> Result<Exit, Stop> {
     let keys = keys_of(tenant, &context).await?;
     if context.out.json() {
@@ -51,7 +51,7 @@ pub async fn key_list(tenant: &str, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Makes a key, and shows its token or writes it into a file.
+/// Creates a key and prints its token or saves it to a file.
 pub async fn key_create(key: NewKey<'_>, save: Option<&Path>, context: Context) -> Result<Exit, Stop> {
     is_free(save)?;
     let made = context.client.create_key(key).await?;
@@ -61,7 +61,7 @@ pub async fn key_create(key: NewKey<'_>, save: Option<&Path>, context: Context) 
     hand_out(made, (tenant, name), (save, &undo), &context)
 }
 
-/// Gives a key another secret, and shows that or writes it into a file.
+/// Rotates a key and prints the new token or saves it to a file.
 pub async fn key_rotate(
     (tenant, name): (&str, &str),
     overlap: Option<Duration>,
@@ -78,7 +78,7 @@ pub async fn key_rotate(
     hand_out(made, (tenant, name), (save, &undo), &context)
 }
 
-/// Prints a bearer token that is issued for the key that one asks with.
+/// Prints a temporary token for the caller's key.
 pub async fn key_token(ttl: Option<Duration>, context: Context) -> Result<Exit, Stop> {
     let issued = context.client.issue_token(ttl.map(|time| time.as_secs())).await?;
     if context.out.json() {
@@ -90,12 +90,12 @@ pub async fn key_token(ttl: Option<Duration>, context: Context) -> Result<Exit, 
     Ok(Exit::Ok)
 }
 
-/// Makes sure that a file can be written before there is a secret that nobody would know.
+/// Checks that `save` can be created and written, before generating a secret that would otherwise be lost.
 fn is_free(save: Option<&Path>) -> Result<(), Stop> {
     let Some(file) = save else { return Ok(()) };
     let disk = RealDisk::shared();
     let tried = disk.open(file, OpenMode::CreateNew).and_then(|made| {
-        // A full disk takes a name, and no bytes.
+        // Creating an empty file can succeed on a full disk, so write some data too.
         let written = made.write_all_at(&[IoSlice::new(&[b'\n'; 512])], 0).and_then(|()| made.sync_data());
         disk.remove_file(file).and(written)
     });
@@ -107,7 +107,7 @@ fn is_free(save: Option<&Path>) -> Result<(), Stop> {
     })
 }
 
-/// Shows the secret that a key was given, or writes it into a file; `undo` says what to do where that fails.
+/// Prints a key's new token or saves it to a file. `undo` tells the user how to recover if saving fails.
 fn hand_out(
     mut made: Value,
     (tenant, name): (&str, &str),
@@ -116,7 +116,7 @@ fn hand_out(
 ) -> Result<Exit, Stop> {
     let token = made.get("token").and_then(Value::as_str).unwrap_or_default().to_owned();
     if let Some(file) = save {
-        // The key is good at every gateway.
+        // Save all gateways, since the key works on each of them.
         let credentials = Credentials { server: context.client.target().servers.join(","), token };
         credentials
             .store(RealDisk::shared().as_ref(), file)
@@ -138,7 +138,7 @@ fn hand_out(
     Ok(Exit::Ok)
 }
 
-/// Revokes a key. It is looked at before anybody is asked, so that a wrong name changes nothing.
+/// Revokes a key. Looks it up before asking for confirmation, so a wrong name changes nothing.
 pub async fn key_revoke(
     (tenant, name): (&str, &str),
     (dry_run, yes): (bool, bool),
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!((written.server, written.token.as_str()), (server, "hay_secret"));
         let wanted: Value = serde_json::from_slice(&log.lock()[0].body).unwrap();
         assert_eq!(wanted, json!({ "tenant": "acme", "name": "ci", "access": "read" }));
-        // A second time nothing is asked, and the file stays.
+        // The second call sends no request and leaves the file unchanged.
         assert!(key_create(key, Some(&file), context()).await.is_err());
         assert_eq!(log.lock().len(), 1);
     }
@@ -230,7 +230,7 @@ mod tests {
         assert!(rotate(&dir.path().join("missing/acme.toml"), None).await.is_err());
         assert_eq!(log.lock().len(), 0, "the key is as it was");
 
-        // It can't be written in the end all the same.
+        // The check passes, but the final write fails.
         let file = dir.path().join("acme.toml");
         let beside = dir.path().join("acme.toml.new");
         std::fs::create_dir(&beside).unwrap();

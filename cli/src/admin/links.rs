@@ -7,7 +7,7 @@ use serde_json::json;
 use super::fields::text;
 use crate::flags::LinkArgs;
 
-/// Makes a link from one tenant's tree into another's.
+/// Creates a link from one tenant's tree into another's.
 pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, Stop> {
     let (source, target) = (RemotePath::parse(&args.source)?, RemotePath::parse(&args.target)?);
     let wanted = json!({

@@ -1,4 +1,4 @@
-//! `hay cluster members`, and `add-` and `remove-` of masters and filers.
+//! `hay cluster members` and the commands that add and remove masters and filers.
 
 use hay_command::{Context, Exit, Stop};
 use hay_common::units::show_span;
@@ -7,17 +7,15 @@ use serde_json::{Value, json};
 use super::fields::{at, list, table, text};
 use crate::ask::is_confirmed;
 
-/// Which of them.
+/// The Raft group that a member belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Masters.
     Master,
-    /// Filers.
     Filer,
 }
 
 impl Kind {
-    /// As the interface calls one.
+    /// The name of the member kind in the HTTP API.
     fn name(self) -> &'static str {
         match self {
             Self::Master => "master",
@@ -26,7 +24,7 @@ impl Kind {
     }
 }
 
-/// The masters and the filers, one a line.
+/// Lists the masters and filers, one per line.
 pub async fn cluster_members(context: Context) -> Result<Exit, Stop> {
     let status = context.client.cluster().await?;
     let (masters, filers) = (list(&status, &["masters"]), list(&status, &["filers"]));
@@ -51,7 +49,7 @@ pub async fn cluster_members(context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// What it has not of the group's log.
+/// Formats a member's log lag.
 pub(super) fn lacks(member: &Value) -> String {
     let lag = member.get("lag").and_then(Value::as_u64);
     lag.map_or_else(|| "-".to_owned(), |lag| format!("{lag} entries"))
@@ -73,14 +71,14 @@ fn heard(member: &Value) -> String {
     }
 }
 
-/// Gives one that follows a vote.
+/// Promotes a non-voting member to a voter.
 pub async fn add_member(kind: Kind, name: &str, dry_run: bool, context: Context) -> Result<Exit, Stop> {
     let changed = context.client.members_change(kind.name(), "add", name, dry_run).await?;
     let does = if dry_run { "would get a vote" } else { "has a vote now" };
     say(kind, &changed, does, &context)
 }
 
-/// Takes one out of its group.
+/// Removes a member from its group.
 pub async fn remove_member(
     kind: Kind,
     name: &str,
@@ -103,7 +101,7 @@ pub async fn remove_member(
     if !yes && !is_confirmed(&question, &unasked)? {
         return Err(Stop::local("nothing was removed"));
     }
-    // By its id: another may have come to its address meanwhile.
+    // Use the id, because another member may have taken the address since the confirmation.
     let changed = context.client.members_change(kind_name, "remove", &id, false).await?;
     say(kind, &changed, "is removed", &context)
 }

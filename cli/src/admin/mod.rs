@@ -1,4 +1,4 @@
-//! The commands that look at the cluster, through the gateway, and those that prepare one.
+//! Administration commands. Most call a gateway; a few generate keys locally.
 
 mod adopt;
 mod audit;

@@ -11,7 +11,7 @@ use super::usage::show as show_usage;
 use crate::ask::confirm;
 use crate::flags::NamespaceCommand;
 
-/// Runs one of the commands.
+/// Runs a namespace subcommand.
 pub async fn namespace(command: NamespaceCommand, context: Context) -> Result<Exit, Stop> {
     let client = &context.client;
     let (told, line) = match command {
@@ -79,7 +79,7 @@ pub async fn namespace(command: NamespaceCommand, context: Context) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// A tenant as it is typed, perhaps with what it may do.
+/// Parses a `TENANT[=PERMISSION]` argument.
 fn member(text: &str) -> Value {
     match text.rsplit_once('=') {
         Some((tenant, permission)) => json!({ "tenant": tenant, "permission": permission }),
@@ -91,7 +91,7 @@ fn has_joined(member: &Value) -> bool {
     member.get("joined").and_then(Value::as_bool) == Some(true)
 }
 
-/// What a tenant is to a namespace, for people.
+/// Describes a member's permission, noting a pending invitation.
 fn may(value: &Value) -> String {
     match (text(value, "permission"), has_joined(value)) {
         (permission, false) if permission != "-" => format!("asked to be {permission}"),

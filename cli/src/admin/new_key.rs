@@ -7,7 +7,7 @@ use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
 use hay_proto::rpc::credential::ClusterKey;
 
-/// Makes the key of a new cluster. Never over a file that is there: it may be the only copy of a cluster's key.
+/// Generates a cluster key. Never overwrites a file, which may be the only copy of an existing key.
 pub fn new_cluster_key(file: &Path, out: Output) -> Result<Exit, Stop> {
     let disk = RealDisk::shared();
     let there = disk.file_len(file).map_err(|error| Stop::local(format!("{}: {error}", file.display())))?;

@@ -8,7 +8,7 @@ use super::fields::{list, table, text};
 use crate::ask::confirm;
 use crate::flags::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand};
 
-/// Runs one of the commands about users.
+/// Runs a user subcommand.
 pub async fn user(command: UserCommand, context: Context) -> Result<Exit, Stop> {
     match command {
         UserCommand::List { tenant } => {
@@ -29,7 +29,7 @@ pub async fn user(command: UserCommand, context: Context) -> Result<Exit, Stop> 
         }
         UserCommand::Identity(command) => identity(command, context).await,
         UserCommand::Delete { tenant, name, dry_run, yes } => {
-            // Fails where there is no such user.
+            // Fails if the user does not exist.
             context.client.identities(&tenant, &name).await?;
             let who = json!({ "tenant": tenant, "user": name });
             if dry_run {
@@ -64,7 +64,7 @@ async fn identity(command: IdentityCommand, context: Context) -> Result<Exit, St
     }
 }
 
-/// Runs one of the commands about groups.
+/// Runs a group subcommand.
 pub async fn group(command: GroupCommand, context: Context) -> Result<Exit, Stop> {
     match command {
         GroupCommand::List { tenant, group: None } => {
@@ -78,7 +78,7 @@ pub async fn group(command: GroupCommand, context: Context) -> Result<Exit, Stop
             done(&context, &made, format_args!("group {name} of tenant {tenant} is there, and empty"))
         }
         GroupCommand::Delete { tenant, name, dry_run, yes } => {
-            // Fails where there is no such group.
+            // Fails if the group does not exist.
             context.client.people(People::MembersOf(&name), &tenant, "").await?;
             let which = json!({ "tenant": tenant, "group": name });
             if dry_run {
@@ -109,7 +109,7 @@ pub async fn group(command: GroupCommand, context: Context) -> Result<Exit, Stop
     }
 }
 
-/// Asks before a user or a group goes: what was granted to them is not granted to another of the same name.
+/// Asks before deleting a user or group, because recreating it does not restore its grants.
 fn confirm_removal(what: &str, yes: bool) -> Result<(), Stop> {
     let unasked = "whoever is removed and made anew has nothing of what he had, and there is no terminal to ask on: add --yes";
     confirm(yes, &format!("Remove {what} for good?"), unasked, "nothing was removed")
@@ -119,7 +119,7 @@ fn are(members: &[String]) -> String {
     format!("{} {}", members.join(", "), if members.len() == 1 { "is" } else { "are" })
 }
 
-/// Tells what was done: the value to programs, the line to people.
+/// Reports success: prints `value` with `--json`, or else `line`.
 pub fn done(context: &Context, value: &Value, line: std::fmt::Arguments<'_>) -> Result<Exit, Stop> {
     if context.out.json() {
         context.out.value(value)?;
@@ -129,7 +129,8 @@ pub fn done(context: &Context, value: &Value, line: std::fmt::Arguments<'_>) -> 
     Ok(Exit::Ok)
 }
 
-/// Shows some people with these fields. `name`: what answers call the list of them.
+/// Fetches and prints all users, groups or members. `name` is the list's key in the response, and `fields`
+/// are the columns.
 async fn show(
     (which, tenant): (People<'_>, &str),
     (name, fields): (&str, &[&str]),
@@ -147,7 +148,7 @@ async fn show(
     told_as_table(&json!({ name: all }), (name, fields), context)
 }
 
-/// Shows a list with these fields. `name`: what the answer calls it.
+/// Prints the list under the key `name` as a table of `fields`, or as JSON.
 fn told_as_table(told: &Value, (name, fields): (&str, &[&str]), context: &Context) -> Result<Exit, Stop> {
     if context.out.json() {
         context.out.value(told)?;

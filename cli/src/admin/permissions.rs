@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::fields::{list, table, text};
 use crate::flags::{GranteeArgs, PermissionCommand};
 
-/// Runs one of the commands.
+/// Runs a permission subcommand.
 pub async fn permission(command: PermissionCommand, context: Context) -> Result<Exit, Stop> {
     match command {
         PermissionCommand::Grant { path, to, permission, expires } => {

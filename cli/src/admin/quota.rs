@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::usage::show;
 use crate::flags::{Limit, QuotaArgs};
 
-/// Shows what a tenant may use, or sets some of it.
+/// Prints a tenant's quota, after applying any given limits.
 pub async fn tenant_quota(name: &str, limits: QuotaArgs, context: Context) -> Result<Exit, Stop> {
     let mut tenant = context.client.tenant(name).await?;
     if let Some(quota) = with_limits(&tenant, limits) {
@@ -20,7 +20,7 @@ pub async fn tenant_quota(name: &str, limits: QuotaArgs, context: Context) -> Re
     Ok(Exit::Ok)
 }
 
-/// The quota of somebody with other limits; `None` where none is named.
+/// Returns the quota in `of` with `limits` applied, or `None` if no limit was given.
 pub(super) fn with_limits(of: &Value, limits: QuotaArgs) -> Option<Value> {
     let named = [
         ("hard_bytes", limits.bytes),

@@ -8,10 +8,11 @@ use super::fields::{list, text};
 use super::volume::{first_volumes, problem};
 use crate::ask::confirm;
 
-/// What a server that is said to be lost takes with it is gone for good.
+/// Error for `--without` when confirmation is impossible. Giving up a server loses its unique data
+/// permanently.
 const UNASKED: &str = "what no other server has is lost with that one, and there is no terminal to ask on: look with --dry-run, then add --yes";
 
-/// Brings a sealed volume back to its number of copies, or gives that up. `lost` is a volume server that will not come back.
+/// Starts or cancels the repair of a sealed volume. `lost` names a permanently lost volume server.
 pub async fn volume_repair(
     id: u32,
     (dry_run, give_up, yes): (bool, bool, bool),
@@ -35,8 +36,8 @@ pub async fn volume_repair(
     Ok(Exit::Ok)
 }
 
-/// The same for all that lack copies, up to a limit: each server fills one volume at a time, so more would only wait.
-/// What can't be repaired does not keep the others from it.
+/// Repairs all under-replicated volumes, up to a limit: each server copies one volume at a time, so more
+/// would only queue. One volume's failure does not stop the others.
 pub async fn repair_all(
     after: u32,
     (dry_run, yes): (bool, bool),
@@ -107,7 +108,7 @@ fn print(id: u64, dry_run: bool, plan: &Value, context: &Context) -> std::io::Re
     Ok(())
 }
 
-/// What copies that complete each other can't make good.
+/// Warning for a volume that has no replica known to be complete.
 const UNSURE: &str = "No copy that is there is sure to hold every needle. They are completed from each other, one at a time: ask \
                       again when this one is done. What all of them have lost can't be told, so they stay marked; a server \
                       that is away may have it, so none is given up for another one.";

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::fields::{size, text};
 use crate::ask::confirm;
 
-/// Seals volumes for good. Each is looked at before anybody is asked, so that a wrong number changes nothing.
+/// Seals volumes. Checks all of them before asking for confirmation, so a wrong id changes nothing.
 pub async fn volume_seal(ids: &[u32], dry_run: bool, yes: bool, context: Context) -> Result<Exit, Stop> {
     let mut found = Vec::new();
     for id in ids {
@@ -30,7 +30,7 @@ pub async fn volume_seal(ids: &[u32], dry_run: bool, yes: bool, context: Context
     tell(&sealed, false, None, &context)
 }
 
-/// What was sealed, and what kept the rest from it.
+/// Prints the sealed volumes and the error, if any, that stopped the rest.
 fn tell(volumes: &[Value], dry_run: bool, failed: Option<&Stop>, context: &Context) -> Result<Exit, Stop> {
     if let Some(stop) = failed {
         context.out.note(format_args!("hay: {}", stop.message));

@@ -5,7 +5,7 @@ use hay_command::{Context, Exit, Stop};
 use super::fields::text;
 use crate::ask::confirm;
 
-/// Takes a volume server that is gone for good, and has no volume, out of the cluster's registry.
+/// Unregisters a volume server that is permanently gone and holds no replicas.
 pub async fn forget_server(name: &str, dry_run: bool, yes: bool, context: Context) -> Result<Exit, Stop> {
     let mut server = context.client.forget_server(name, true).await?;
     let (node, address) = (text(&server, "node"), text(&server, "address"));
@@ -13,7 +13,7 @@ pub async fn forget_server(name: &str, dry_run: bool, yes: bool, context: Contex
         let question = format!("Forget volume server {node} at {address}?");
         let unasked = "there is no terminal to ask on: add --yes";
         confirm(yes, &question, unasked, "nothing was forgotten")?;
-        // By its id: another may have come to its address meanwhile.
+        // Use the id, because another server may have taken the address since the confirmation.
         server = context.client.forget_server(&node, false).await?;
     }
     if context.out.json() {

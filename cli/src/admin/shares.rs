@@ -17,7 +17,7 @@ use crate::ask::confirm;
 use crate::files::stat_either;
 use crate::flags::{ImportArgs, ShareArgs};
 
-/// Makes a share, and prints its reference.
+/// Creates a share and prints its reference.
 pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, Stop> {
     let path = RemotePath::parse(&args.path)?;
     let password = args.password_file.as_deref().map(password).transpose()?;
@@ -49,7 +49,7 @@ pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, Sto
     Ok(Exit::Ok)
 }
 
-/// The command that ends a share of what is at a path, as a shell takes it.
+/// Returns the shell command that revokes the share `id` of `path`.
 fn revocation(id: &str, path: &RemotePath) -> String {
     let Some(name) = path.tenant() else { return format!("hay share revoke {id}") };
     let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
@@ -57,7 +57,7 @@ fn revocation(id: &str, path: &RemotePath) -> String {
     format!("hay share revoke {id} --tenant {name}")
 }
 
-/// The first line of a file, or of stdin.
+/// Reads a password from the first line of a file, or of stdin for `-`.
 fn password(file: &Path) -> Result<String, Stop> {
     let name = shown(&file.display().to_string());
     let told = |error: io::Error| Stop::local(format!("{name}: {error}"));
@@ -73,7 +73,7 @@ fn password(file: &Path) -> Result<String, Stop> {
     }
 }
 
-/// All shares of a tenant; without a name: of the caller's own.
+/// Fetches all shares of a tenant. An empty name means the caller's tenant.
 async fn shares_of(tenant: &str, context: &Context) -> Result<Vec<Value>, Stop> {
     let mut shares: Vec<Value> = Vec::new();
     let mut after = String::new();
@@ -87,7 +87,7 @@ async fn shares_of(tenant: &str, context: &Context) -> Result<Vec<Value>, Stop> 
     }
 }
 
-/// The shares of a tenant; without a name: of the caller's own.
+/// Lists a tenant's shares. An empty name means the caller's tenant.
 pub async fn share_list(tenant: &str, context: Context) -> Result<Exit, Stop> {
     let shares = shares_of(tenant, &context).await?;
     if context.out.json() {
@@ -119,7 +119,8 @@ fn row(share: &Value) -> [String; 6] {
     [text(share, "path"), to, imports, expires, text(share, "on_revoke"), text(share, "id")]
 }
 
-/// Ends a share of a tenant; without a name: of the caller's own. It is looked at before anybody is asked, so that a wrong id changes nothing.
+/// Revokes a share. An empty tenant name means the caller's tenant. Looks the share up before asking for
+/// confirmation, so a wrong id changes nothing.
 pub async fn share_revoke(
     (id, tenant): (ShareId, &str),
     (dry_run, yes): (bool, bool),
@@ -147,7 +148,7 @@ pub async fn share_revoke(
     done(&context, &json!({ "revoked": id }), format_args!("share {id} is revoked"))
 }
 
-/// Imports what another tenant shares.
+/// Imports another tenant's share.
 pub async fn import(args: ImportArgs, context: Context) -> Result<Exit, Stop> {
     let path = RemotePath::parse(&args.path)?;
     let password = args.password_file.as_deref().map(password).transpose()?;

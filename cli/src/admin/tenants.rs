@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use super::fields::{list, number, size, table, text};
 use crate::ask::confirm;
 
-/// Between two looks at what is left of a tenant.
+/// Polling interval while a deleted tenant's files are removed.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// All tenants, or those that are being emptied.
+/// Lists all tenants, or the deleted ones whose data is still being removed.
 pub async fn tenant_list(deleted: bool, context: Context) -> Result<Exit, Stop> {
     let mut tenants: Vec<Value> = Vec::new();
     let mut after = String::new();
@@ -47,7 +47,6 @@ pub async fn tenant_list(deleted: bool, context: Context) -> Result<Exit, Stop> 
     Ok(Exit::Ok)
 }
 
-/// Makes a tenant.
 pub async fn tenant_create(name: &str, context: Context) -> Result<Exit, Stop> {
     let tenant = context.client.create_tenant(name).await?;
     if context.out.json() {
@@ -60,7 +59,7 @@ pub async fn tenant_create(name: &str, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Suspends or resumes a tenant, or gives it another name.
+/// Suspends, resumes or renames a tenant.
 pub async fn tenant_change(
     name: &str,
     change: &str,
@@ -81,7 +80,7 @@ pub async fn tenant_change(
     Ok(Exit::Ok)
 }
 
-/// Deletes a tenant, and follows the removal of its files.
+/// Deletes a tenant and waits for its files to be removed, unless `no_wait` is set.
 pub async fn tenant_delete(
     name: &str,
     (dry_run, yes, no_wait): (bool, bool, bool),
@@ -120,7 +119,7 @@ pub async fn tenant_delete(
     Ok(Exit::Ok)
 }
 
-/// Waits until nothing is left of a tenant.
+/// Waits until all data of a deleted tenant is gone.
 async fn follow(id: &str, tenant: &Value, context: &Context) -> Result<(), Stop> {
     let progress = match context.out.json() {
         true => Progress::hidden(),

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::{list, size, text};
 
-/// What the tenant stores.
+/// Prints the usage and quota of the caller's tenant.
 pub async fn usage(context: Context) -> Result<Exit, Stop> {
     let usage = context.client.usage().await?;
     if context.out.json() {
@@ -17,7 +17,7 @@ pub async fn usage(context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// What a tenant, or whatever `what` is, uses and may use, for people.
+/// Prints usage and quota as text. `what` is the label: "tenant" or "namespace".
 pub fn show(what: &str, usage: &Value, context: &Context) -> Result<(), Stop> {
     let quota = usage.get("quota").unwrap_or(&Value::Null);
     let of = |shown: fn(&Value, &str) -> String, hard: &str, soft: &str| {

@@ -10,7 +10,7 @@ use super::chores::{background, background_lines};
 use super::fields::{list, number, size, table, text};
 use crate::limits::VOLUMES_ASKED_AT_ONCE;
 
-/// All volumes, or the sealed ones that lack copies, page by page.
+/// Lists all volumes, or with `lacking` the sealed ones that need repair.
 pub async fn volume_list(lacking: bool, context: Context) -> Result<Exit, Stop> {
     let mut rows = table(&["ID", "CLASS", "STATE", "EPOCH", "NEEDLES", "SIZE", "GARBAGE", "MEMBERS"]);
     let json = context.out.json();
@@ -42,14 +42,15 @@ pub async fn volume_list(lacking: bool, context: Context) -> Result<Exit, Stop> 
     Ok(Exit::Ok)
 }
 
-/// Where the next page begins. A server that repeats itself must not hold us for ever.
+/// Returns the next page's cursor. It must advance, so that a faulty server cannot cause an endless loop.
 fn next(page: &Value, after: u64) -> Option<u64> {
     let next = page.get("next")?;
     let next = next.as_u64().or_else(|| next.as_str()?.parse().ok())?;
     (next > after).then_some(next)
 }
 
-/// The ids of the first [`VOLUMES_ASKED_AT_ONCE`] volumes after one that are meant, and whether there are more.
+/// Returns the ids of up to [`VOLUMES_ASKED_AT_ONCE`] volumes after `after` that satisfy `is_meant`, and
+/// whether there are more.
 pub(super) async fn first_volumes(
     mut after: u64,
     lacking: bool,
@@ -107,7 +108,7 @@ fn member(member: &Value) -> String {
     format!("{}{state}", text(member, "address"))
 }
 
-/// One volume.
+/// Prints one volume with its replicas and background jobs.
 pub async fn volume_show(id: u32, context: Context) -> Result<Exit, Stop> {
     let mut volume =
         context.client.volume(id).await.map_err(|error| Stop::from(error).about(&format!("volume {id}")))?;
@@ -148,7 +149,7 @@ pub async fn volume_show(id: u32, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// How much of a volume is garbage.
+/// Formats the percentage of a volume that is garbage.
 fn share(volume: &Value) -> String {
     match (number(volume, "garbage_bytes"), number(volume, "size_bytes")) {
         (0, _) | (_, 0) => String::new(),
@@ -156,7 +157,7 @@ fn share(volume: &Value) -> String {
     }
 }
 
-/// When a copy was last read through.
+/// Formats the time of a replica's last scrub.
 fn scrubbed(member: &Value) -> String {
     match number(member, "scrubbed_ms") {
         0 => String::new(),
@@ -164,7 +165,7 @@ fn scrubbed(member: &Value) -> String {
     }
 }
 
-/// What is wrong with a copy, behind what else is said of it.
+/// Formats a replica's problem, if any, as a suffix for its line.
 pub(super) fn problem(value: &Value) -> String {
     match value.get("problem").and_then(Value::as_str) {
         None | Some("") => String::new(),

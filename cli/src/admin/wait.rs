@@ -13,7 +13,7 @@ use crate::flags::WaitArgs;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Waits until the server, or each of several, can do its work. Its credentials may still have to be written.
+/// Waits until every configured server is ready. The credentials file may not exist yet.
 pub async fn wait(
     args: WaitArgs,
     sources: Sources,
@@ -64,7 +64,7 @@ async fn look(sources: &Sources, random: &SharedRandom) -> Result<String, Look> 
         let client = Client::new(one, random.clone()).map_err(|error| Look::Never(error.into()))?;
         match client.ready().await {
             Ok(()) => {}
-            // Something else listens there.
+            // Some other service is listening at this address.
             Err(error @ ApiError::Refused { status: 404, .. }) => return Err(Look::Never(error.into())),
             Err(error) => return Err(Look::NotYet(Stop { exit: Exit::Unreachable, ..error.into() })),
         }
@@ -72,10 +72,10 @@ async fn look(sources: &Sources, random: &SharedRandom) -> Result<String, Look> 
     Ok(target.servers.join(", "))
 }
 
-/// Whether a process is there and not only waiting to be collected by its parent.
+/// Whether a process exists and is not a zombie.
 fn is_running(pid: u32) -> bool {
     match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
-        // The state stands behind the name, which may hold anything, brackets too.
+        // The state follows the command name, which may itself contain parentheses.
         Ok(stat) => !stat.rsplit(')').next().is_some_and(|rest| rest.trim_start().starts_with(['Z', 'X'])),
         Err(error) => error.kind() != std::io::ErrorKind::NotFound,
     }

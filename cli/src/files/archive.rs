@@ -12,10 +12,10 @@ use hay_http_client::remote::RemotePath;
 use super::get::{named_target, open_root, sync_names};
 use crate::flags::{ArchiveArgs, ArchiveFormat};
 
-/// So much of an archive's end is looked at: what it says of files that it lacks, and what stands around that.
+/// Number of trailing archive bytes to keep: enough for the list of missing files and the headers around it.
 const END_BYTES: usize = 2 * ARCHIVE_LACKS_BYTES_MAX;
 
-/// Fetches a folder as one file.
+/// Downloads a directory as an archive.
 pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, Stop> {
     let source = RemotePath::parse(&args.path)?.as_directory();
     let format = args.format.unwrap_or_else(|| by_ending(args.output.as_deref()));
@@ -44,7 +44,7 @@ pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, Stop> 
             let progress = Progress::open("fetching");
             let copied = tokio::select! {
                 copied = copy(&mut coming, part.file(), &progress) => copied,
-                // What has come may be much, and is of no use: it goes with `part`.
+                // A partial archive is useless and may be large. Dropping `part` deletes it.
                 Ok(()) = tokio::signal::ctrl_c() => {
                     Err(Stop { code: "interrupted".into(), ..Stop::local("interrupted") })
                 }
@@ -57,7 +57,8 @@ pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, Stop> 
         }
     };
     let left_out = match coming.left_out() {
-        // It stands behind the body, which not every proxy passes on. How many there are is not known then.
+        // The count is in an HTTP trailer, which proxies may drop. Without it, the last entry shows only
+        // whether files are missing.
         None if !names_what_lacks(format, &end) => Some(0),
         told => told,
     };
@@ -87,7 +88,7 @@ fn by_ending(output: Option<&Path>) -> ArchiveFormat {
     }
 }
 
-/// Gives how many bytes came, and the last [`END_BYTES`] of them or more.
+/// Copies the archive to `to`. Returns its size and a tail of at least [`END_BYTES`] bytes.
 async fn copy(
     coming: &mut Archive,
     to: &mut impl Write,
@@ -107,20 +108,23 @@ async fn copy(
     Ok((bytes, end))
 }
 
-/// Whether the last entry of an archive, of which this is the end, is `haystore-left-out-XXXXXXXX.txt`: the server adds it where files are missing.
+/// Whether the archive whose tail is `end` ends in `haystore-left-out-XXXXXXXX.txt`, the server's list of
+/// missing files.
 fn names_what_lacks(format: ArchiveFormat, end: &[u8]) -> bool {
     let is_it = |name: &[u8]| {
         name.starts_with(b"haystore-left-out-")
             && name.get(26..).is_some_and(|rest| rest.starts_with(b".txt"))
     };
     match format {
-        // Its name and size stand in a block of 512 bytes. Its text follows, and two empty blocks: so nothing inside of a file is taken for it.
+        // The entry's 512-byte header must be followed by exactly its data and two empty blocks. This rules
+        // out a match inside a file's contents.
         ArchiveFormat::Tar => end.rchunks_exact(512).enumerate().any(|(behind, block)| {
             let octal = block.get(124..135).and_then(|size| std::str::from_utf8(size).ok());
             let size = octal.and_then(|size| usize::from_str_radix(size, 8).ok());
             is_it(block) && size.is_some_and(|size| behind == size.div_ceil(512) + 2)
         }),
-        // The index comes last: 46 bytes of each entry, of which these are the first, and its name.
+        // The central directory is at the end. Each entry has a 46-byte header, starting with this signature,
+        // followed by the name.
         ArchiveFormat::Zip => {
             let last = end.windows(4).rposition(|bytes| bytes == b"PK\x01\x02");
             last.and_then(|at| end.get(at + 46..)).is_some_and(is_it)
@@ -157,10 +161,10 @@ mod tests {
     #[tokio::test]
     async fn missing_files_are_noticed_where_nothing_is_said_behind_the_archive() {
         let dir = tempfile::tempdir().unwrap();
-        // Longer than what is kept of it, and with an end that is no whole number of blocks.
+        // The archive exceeds the retained tail, and its last entry is not a multiple of the block size.
         let (large, text) = (vec![b'x'; 5 * END_BYTES], vec![b'y'; ARCHIVE_LACKS_BYTES_MAX + 1]);
         let lacking = tar(&[("a", &large), (LACKS, &text)]);
-        // One that somebody has kept is a file like others, and so is what speaks of it.
+        // A nested incomplete archive, or a file that mentions the name, must not count.
         let whole = tar(&[("a", b"a"), ("all.tar", &lacking), ("b", LACKS.as_bytes())]);
         let nested = tar(&[("a", b"a"), ("all.tar", &lacking)]);
         for (bytes, exit) in [(lacking, Exit::Partial), (whole, Exit::Ok), (nested, Exit::Ok)] {

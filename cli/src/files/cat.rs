@@ -10,14 +10,14 @@ use hay_http_client::remote::RemotePath;
 use super::download::{DownloadError, download};
 use crate::flags::CatArgs;
 
-/// Prints files on stdout. With `--json` stdout still holds their bytes: they are what was asked for.
+/// Prints files to stdout. Rejects `--json`, because the output is raw bytes.
 pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, Stop> {
     if context.out.json() {
         return Err(Stop::usage("cat prints bytes, not JSON: use `hay get --json` to fetch into a file"));
     }
     for path in &args.paths {
         let path = RemotePath::parse(path)?;
-        // No bar: it would share the terminal with the bytes.
+        // No progress bar, since it would mix with the output on the terminal.
         copy_to_stdout(&context, &path, &Progress::hidden())
             .await
             .map_err(|error| told(error.into()).about(&path.shown()))?;
@@ -25,7 +25,7 @@ pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// The server speaks of its routes.
+/// Replaces the server's "is a directory" message, which refers to API routes, with CLI advice.
 fn told(stop: Stop) -> Stop {
     if stop.code != ErrorCode::IsDirectory.as_str() {
         return stop;
@@ -36,7 +36,7 @@ fn told(stop: Stop) -> Stop {
     }
 }
 
-/// Copies one file to stdout, and verifies it on the way: what was wrong is known only at the end.
+/// Streams a file to stdout while verifying it. Corruption is detected only at the end.
 pub async fn copy_to_stdout(
     context: &Context,
     path: &RemotePath,

@@ -1,7 +1,8 @@
-//! Large files: in chunks, several at once, and only those that the server lacks.
+//! Resumable uploads of large files. Chunks are sent in parallel, skipping those that the server already has.
 //!
-//! What has come of an upload is told by its hashes. So the same command goes on where one was interrupted, wherever it runs, and what changed in
-//! the file since then is sent anew. The server makes a file of it only where that has the hash of what was read here.
+//! The server reports the hashes of the chunks it received. The same command can therefore resume an upload
+//! from any machine, and resends chunks that have changed since. The server publishes the file only if its
+//! hash matches the one computed here.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,16 +27,16 @@ use super::upload::{Destination, UploadError, blocking, compare};
 use crate::admin::fields::{list as list_at, size, table, text};
 
 const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
-/// Chunks of one file that are read or sent at once.
+/// Number of chunks of one file that are read or sent concurrently.
 const AT_ONCE: usize = 4;
-/// The same of all files: each holds 8 MiB.
+/// Limits the chunks in flight across all files, since each holds 8 MiB of memory.
 static PLACES: Semaphore = Semaphore::const_new(2 * AT_ONCE);
 
-/// Stores a large file. `id`: the upload to go on with; without it one that was begun for this path, with what is in this file, or else a new one.
-/// Returns its size.
+/// Uploads a large file and returns its size. Resumes the upload `id` if given; otherwise resumes a matching
+/// upload to the same path, or starts a new one.
 ///
 /// # Errors
-/// After the retries. What has come stays for another try.
+/// Received chunks stay on the server after a failure, so that the upload can be resumed.
 pub async fn upload(
     client: &Client,
     opened: Opened,
@@ -53,7 +54,8 @@ pub async fn upload(
     }
     let id = client.begin_upload(to.path, (opened.len(), CHUNK), to.content_type).await?;
     let sent = send_all(client, &opened, (&id, BTreeMap::new()), progress).await;
-    // Nobody would go on with one of which nothing has come, and a server keeps only so many. One that can't be reached is not waited for.
+    // Abort an upload that received nothing: it is not worth resuming, and the server limits their number.
+    // Skip this if the server is unreachable.
     if let Err(UploadError::Api(ApiError::Refused { .. }) | UploadError::Source(_)) = &sent
         && client.upload(&id).await.is_ok_and(|upload| upload.received_bytes == 0)
     {
@@ -62,7 +64,7 @@ pub async fn upload(
     sent
 }
 
-/// Sends the chunks of a file that an upload does not have, and completes it. Returns its size.
+/// Sends the chunks that the upload is missing and completes it. Returns the file's size.
 async fn send_all(
     client: &Client,
     opened: &Arc<Opened>,
@@ -106,7 +108,7 @@ fn extent(size: u64, number: usize) -> (u64, usize) {
     (offset, CHUNK.min(size.saturating_sub(offset)) as usize)
 }
 
-/// Reads a chunk, and sends it unless the server has it.
+/// Reads a chunk and sends it, unless the server already has it.
 async fn send(
     client: &Client,
     id: &str,
@@ -114,7 +116,7 @@ async fn send(
     known: &BTreeMap<usize, String>,
     progress: &Progress,
 ) -> Result<Chunk, UploadError> {
-    // It is never closed.
+    // The semaphore is never closed, so this cannot fail.
     let _place = PLACES.acquire().await;
     let (bytes, hash) = read(opened, number).await?;
     let chunk = Chunk { hash, size: bytes.len() as u32 };
@@ -138,7 +140,7 @@ async fn read(opened: &Arc<Opened>, number: usize) -> Result<(bytes::Bytes, Cont
     Ok(blocking(read).await??)
 }
 
-/// An upload of a file like this one to this path that was interrupted: the first chunk that has come of it is the same here.
+/// Finds an interrupted upload of this file: same path and size, and its first received chunk matches.
 async fn begun_before(
     client: &Client,
     path: &RemotePath,
@@ -157,7 +159,7 @@ async fn begun_before(
             }
             let known = match client.chunks_of_upload(&upload.upload_id).await {
                 Ok(known) => known,
-                // It was completed or given up in between.
+                // The upload was completed or aborted since it was listed.
                 Err(ApiError::Refused { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };

@@ -14,7 +14,7 @@ use super::stat::stat_either;
 use super::tally::{End, Tally};
 use crate::flags::{ConcatArgs, CpArgs};
 
-/// Copies a file, or what is in a directory.
+/// Copies a file or a directory's contents on the server.
 pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, Stop> {
     let (from, to) = (RemotePath::parse(&args.from)?, RemotePath::parse(&args.to)?);
     let there = stat_either(&context, &from).await.map_err(|stop| stop.about(&from.shown()))?;
@@ -38,7 +38,7 @@ pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Makes one file of several.
+/// Concatenates files on the server.
 pub async fn concat(args: ConcatArgs, context: Context) -> Result<Exit, Stop> {
     let target = RemotePath::parse(&args.target)?;
     let parts: Vec<RemotePath> =
@@ -62,7 +62,7 @@ pub async fn concat(args: ConcatArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// What became of one entry: its bytes, or `None` for a directory.
+/// An entry's path and the result of copying it: its size, or `None` for a directory.
 type Copied = (String, Result<Option<u64>, Stop>);
 
 struct FolderCopy<'a> {
@@ -96,7 +96,7 @@ async fn copy_folder(
 }
 
 impl FolderCopy<'_> {
-    /// Copies page by page: a directory may hold more than fits memory.
+    /// Copies one listing page at a time, because the full listing may not fit in memory.
     async fn run(&mut self, jobs: usize) -> Result<(), Stop> {
         let mut after: Option<String> = None;
         let listed = loop {
@@ -132,7 +132,7 @@ impl FolderCopy<'_> {
         };
         let (client, bytes) = (self.context.client.clone(), entry.size);
         match entry.kind {
-            // What it leads to is another's, and may be much.
+            // A link's target belongs to another tenant and may be large.
             EntryType::Symlink => self.tally.skipped.symlinks += 1,
             EntryType::Mount => self.tally.skipped.namespaces += 1,
             EntryType::Directory => drop(self.running.spawn(async move {
@@ -207,11 +207,11 @@ mod tests {
 
     #[tokio::test]
     async fn who_joins_large_files_waits_for_as_long_as_their_bytes_take() {
-        // Of a TiB, as HEAD is answered.
+        // A HEAD response for a 1 TiB file.
         let part = b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 1099511627776\r\n\r\n".to_vec();
         let made = answer("201 Created", "", br#"{"size":2199023255552}"#);
         let (client, log) = play([part.clone(), part, made].into_iter().map(Act::Answer).collect()).await;
-        // All the time that there is comes from the bytes.
+        // With no base timeout, only the size-based allowance remains.
         let client = client.with_patience(Duration::ZERO);
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
         let args = ConcatArgs { target: "/all".to_owned(), parts: vec!["/a".to_owned(), "/b".to_owned()] };

@@ -1,4 +1,4 @@
-//! `hay diff`: whether a local folder and a stored one are the same, byte for byte.
+//! `hay diff`: compares local and stored files byte for byte.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -21,18 +21,18 @@ use super::tally::Tally;
 use super::walk::Found;
 use crate::flags::DiffArgs;
 
-/// Differences that are listed in JSON; all are counted and printed.
+/// Maximum number of differences listed in JSON output. All are counted, and text output prints all.
 const DIFFERENCES_KEPT: usize = 10_000;
 
-/// How two sides differ at a path.
+/// How the two sides differ at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Difference {
-    /// Not stored.
+    /// The path exists only locally.
     OnlyLocal,
-    /// Not here.
+    /// The path exists only on the server.
     OnlyRemote,
-    /// The bytes are not the same.
+    /// The contents differ.
     Bytes,
     /// A file on one side, a directory on the other.
     Kind,
@@ -44,7 +44,7 @@ struct Line {
     difference: Difference,
 }
 
-/// Compares a file or a folder.
+/// Compares a file or a directory.
 pub async fn diff(args: DiffArgs, context: Context) -> Result<Exit, Stop> {
     let remote = RemotePath::parse(&args.remote)?;
     let mut diff = Diff {
@@ -127,7 +127,7 @@ impl Diff<'_> {
         Ok(())
     }
 
-    /// What is stored and not here. That it is here was compared before.
+    /// Reports stored entries that do not exist locally. Those that do exist were already compared.
     async fn only_remote(&mut self, local: &Path) -> Result<(), Stop> {
         let root =
             LocalRoot::open(local).map_err(|error| Stop::local(format!("{}: {error}", local.display())))?;
@@ -205,7 +205,7 @@ impl Diff<'_> {
                 Difference::Kind => "is a file on one side, a directory on the other",
             };
             self.progress.say(|| {
-                // Where stdout can't be written the last line says so.
+                // A write error will surface when the summary is printed.
                 let _ = self.context.out.line(format_args!("{path}: {words}"));
             });
         }
@@ -245,8 +245,8 @@ impl Diff<'_> {
     }
 }
 
-/// The number of bytes, if both sides hold the same; `None` where they differ. Fails where the stored bytes are
-/// not what they should be.
+/// Returns the size if both sides are identical, or `None` if they differ. Fails if the stored bytes do not
+/// match their content hash.
 fn same_bytes(mut local: impl Read, mut incoming: Incoming) -> Result<Option<u64>, DownloadError> {
     let mut same = true;
     while let Some(piece) = incoming.next() {

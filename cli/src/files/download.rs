@@ -1,4 +1,4 @@
-//! One stored file into something that takes bytes, verified.
+//! Streams a stored file to a consumer and verifies its content hash.
 
 use std::io;
 
@@ -13,21 +13,21 @@ use tokio::task::JoinError;
 
 use super::local::LocalError;
 
-/// Why a file did not come.
+/// Why a download failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DownloadError {
-    /// The server's side.
+    /// A server or connection error.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The local side.
+    /// A local file system error.
     #[error(transparent)]
     Local(#[from] LocalError),
-    /// The bytes are not those that were stored.
+    /// The received bytes do not match the file's content hash.
     #[error("the bytes that came have the content hash {got}, not {expected}: they are damaged")]
     Damaged {
-        /// The ETag.
+        /// The file's ETag.
         expected: ContentHash,
-        /// What came.
+        /// The hash of the received bytes.
         got: ContentHash,
     },
 }
@@ -53,7 +53,7 @@ impl From<DownloadError> for Stop {
     }
 }
 
-/// The bytes of a file on their way, for a thread that may block.
+/// The receiving end of a download, for use on a blocking thread.
 pub struct Incoming {
     pieces: mpsc::Receiver<Coming>,
     end: oneshot::Receiver<Fetched>,
@@ -62,7 +62,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// The next bytes; `None` when no more come.
+    /// Returns the next bytes, or `None` at the end of the stream.
     pub fn next(&mut self) -> Option<Bytes> {
         let piece = loop {
             match self.pieces.blocking_recv()? {
@@ -75,10 +75,11 @@ impl Incoming {
         Some(piece)
     }
 
-    /// Takes what is left, and says that all came and was right.
+    /// Drains the stream and checks that it was complete and has the expected hash.
     ///
     /// # Errors
-    /// `Cancelled` where the stream broke (whoever fetches knows why), `Damaged` where the hash differs.
+    /// Returns `Cancelled` if the stream broke (the fetching task has the cause), or `Damaged` if the hash
+    /// differs.
     pub fn verify(mut self) -> Result<Fetched, DownloadError> {
         while self.next().is_some() {}
         let fetched = self.end.blocking_recv().map_err(|_| ApiError::Cancelled)?;
@@ -94,10 +95,10 @@ fn verdict(fetched: Fetched, got: ContentHash) -> Result<Fetched, DownloadError>
     }
 }
 
-/// Fetches `path` into `take`, which runs on a thread that may block.
+/// Downloads `path` into `take`, which runs on a blocking thread.
 ///
 /// # Errors
-/// The first cause: what the taker says, unless it only saw the stream break.
+/// Returns the root cause: the consumer's error, unless the consumer only saw the stream break.
 pub async fn download<T: Send + 'static>(
     client: &Client,
     path: &RemotePath,
@@ -111,7 +112,7 @@ pub async fn download<T: Send + 'static>(
     let fetched = client.fetch(path, &tx).await;
     drop(tx);
     if let Ok(fetched) = &fetched {
-        // A taker that has gone away says why below.
+        // If the consumer has exited, its error is reported below.
         let _ = end_tx.send(*fetched);
     } else {
         drop(end_tx);
@@ -119,7 +120,7 @@ pub async fn download<T: Send + 'static>(
     settle(taker.await, fetched)
 }
 
-/// What came of it: what the taker says, unless it only saw the stream break.
+/// Combines both results. The consumer's wins, unless it only saw the stream break.
 pub fn settle<T, F>(
     taken: Result<Result<T, DownloadError>, JoinError>,
     fetched: Result<F, ApiError>,

@@ -22,7 +22,7 @@ use super::ranged;
 use super::tally::{End, Tally};
 use crate::flags::GetArgs;
 
-/// Fetches a file or a directory.
+/// Downloads a file or a directory.
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
     let source = RemotePath::parse(&args.source)?;
     let context = context.limited(args.bandwidth);
@@ -42,7 +42,7 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
     let known = match context.client.stat(&source).await {
         Ok(stat) => known(stat.etag.as_deref(), stat.size),
         Err(error @ ApiError::Connection { .. }) => return Err(told(error.into(), &source)),
-        // Whoever asks for the file itself is told why not.
+        // The GET below will report a better error than HEAD can.
         Err(_) => None,
     };
     progress.expect(known.map_or(0, |known| known.size));
@@ -62,7 +62,7 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// What went wrong with a single file, and what to do.
+/// Adds the path to an error, and suggests `-r` if the path is a directory.
 fn told(stop: Stop, source: &RemotePath) -> Stop {
     if stop.code == ErrorCode::IsDirectory.as_str() {
         return Stop { exit: Exit::Usage, message: "is a directory: use -r".to_owned(), ..stop }
@@ -71,18 +71,12 @@ fn told(stop: Stop, source: &RemotePath) -> Stop {
     stop.about(&source.shown())
 }
 
-/// The directory that files go below.
-///
-/// # Errors
-/// Why it can't be opened.
+/// Opens the destination directory.
 pub fn open_root(directory: &Path) -> Result<LocalRoot, Stop> {
     LocalRoot::open(directory).map_err(|error| Stop::local(format!("{}: {error}", directory.display())))
 }
 
-/// Has what was fetched below `directory` be there also after a power cut.
-///
-/// # Errors
-/// What the disk says.
+/// Syncs the directory entries of downloaded files, so that they survive a power loss.
 pub async fn sync_names(root: &LocalRoot, directory: &Path) -> Result<(), Stop> {
     let root = root.clone();
     let synced = tokio::task::spawn_blocking(move || root.sync_names()).await;
@@ -90,7 +84,8 @@ pub async fn sync_names(root: &LocalRoot, directory: &Path) -> Result<(), Stop> 
     synced.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
 }
 
-/// The directory and name for a single file: like `cp`, into a directory under its own name, else as named.
+/// Chooses the directory and name for a single file. As with `cp`, a directory target keeps the source's
+/// name.
 fn single_target(source: &RemotePath, target: &Path) -> Result<(PathBuf, String), Stop> {
     let ends_in_slash = target.as_os_str().as_encoded_bytes().ends_with(b"/");
     if ends_in_slash || target.is_dir() {
@@ -101,14 +96,14 @@ fn single_target(source: &RemotePath, target: &Path) -> Result<(PathBuf, String)
     named_target(target)
 }
 
-/// The directory and name of a file that was named.
+/// Splits an explicit destination into its directory and file name.
 ///
 /// # Errors
-/// When it has no name, or is a device or a pipe.
+/// Fails if it has no name, or is a device or a pipe.
 pub fn named_target(target: &Path) -> Result<(PathBuf, String), Stop> {
     let name = target.file_name().and_then(|name| name.to_str());
     let name = name.ok_or_else(|| Stop::usage(format!("{} is no name for a file", target.display())))?;
-    // The whole takes the place of what is there, which must not be /dev/null.
+    // The download replaces the target by renaming, which must not happen to a device such as /dev/null.
     if target.metadata().is_ok_and(|there| !there.is_file() && !there.is_dir()) {
         let text = format!("{} is no file: take - for it, and send that on", target.display());
         return Err(Stop::usage(text));
@@ -117,13 +112,13 @@ pub fn named_target(target: &Path) -> Result<(PathBuf, String), Stop> {
     Ok((parent.to_owned(), name.to_owned()))
 }
 
-/// What was said of a file before it is fetched.
+/// A file's expected hash and size, if both are known before the download.
 fn known(etag: Option<&str>, size: Option<u64>) -> Option<Fetched> {
     Some(Fetched { etag: etag?.parse().ok()?, size: size? })
 }
 
-/// Fetches one file to `relative` below `root`, verified before it appears. One that is there already is not fetched once more: the same command goes on
-/// where one was interrupted.
+/// Downloads a file to `relative` below `root`, and verifies it before giving it its name. An identical local
+/// file is skipped, so rerunning an interrupted command resumes it.
 async fn fetch_into(
     client: &Client,
     path: &RemotePath,
@@ -156,7 +151,7 @@ async fn fetch_into(
     .await
 }
 
-/// Whether a small file has this content already. Blocks.
+/// Whether a small local file already has the expected content. Blocks.
 fn is_there(root: &LocalRoot, relative: &str, known: Fetched) -> bool {
     let file = root.existing(relative);
     let file = file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.len() == known.size));
@@ -189,7 +184,7 @@ struct FolderGet<'a> {
 
 async fn get_folder(args: &GetArgs, source: &RemotePath, context: &Context) -> Result<Exit, Stop> {
     let started = context.clock.monotonic();
-    // The source is asked for first: a path that is not there makes no folder here.
+    // List the source first, so that a wrong path creates no local directory.
     let first =
         context.client.list(source, true, None).await.map_err(|e| Stop::from(e).about(&source.shown()))?;
     std::fs::create_dir_all(&args.target)
@@ -221,7 +216,7 @@ async fn get_folder(args: &GetArgs, source: &RemotePath, context: &Context) -> R
     tally.tell(context.out, end)
 }
 
-/// The path of an entry inside the directory that was listed.
+/// Returns an entry's path relative to the listed directory.
 pub fn relative_to<'e>(directory: &RemotePath, entry: &'e Entry) -> Option<&'e str> {
     let path = entry.path.strip_prefix('/').unwrap_or(&entry.path);
     path.strip_prefix(directory.as_str()).filter(|relative| !relative.is_empty())
@@ -267,9 +262,9 @@ impl FolderGet<'_> {
                 Ok(()) => self.tally.directories += 1,
                 Err(error) => self.fail(&entry.path, &DownloadError::Local(error).into()),
             },
-            // As `put -r` does: what it leads to is another's, and may be much.
+            // Skip links, as `put -r` does. The target belongs to another tenant and may be large.
             EntryType::Symlink => self.tally.skipped.symlinks += 1,
-            // It is fetched by its own path.
+            // A shared namespace must be downloaded by its own path.
             EntryType::Mount => self.tally.skipped.namespaces += 1,
             EntryType::File => match self.source.join(relative) {
                 Ok(path) => {
@@ -277,7 +272,7 @@ impl FolderGet<'_> {
                     self.fetch(path, relative.to_owned(), known);
                 }
                 Err(RemotePathError::NoName) => {}
-                // A name that is no path can't be asked for either.
+                // An invalid name cannot be requested from the server either.
                 Err(_) => self.fail(&entry.path, &outside(&LocalError::UnsafeName)),
             },
         }

@@ -11,7 +11,7 @@ use hay_http_client::{Entry, EntryType};
 
 use crate::flags::LsArgs;
 
-/// Lists a directory, page by page: no listing is held whole.
+/// Lists a directory one page at a time, without holding the full listing in memory.
 pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {
     let path = RemotePath::parse(&args.path)?;
     let directory = path.as_directory();
@@ -60,7 +60,7 @@ async fn list_file(args: &LsArgs, path: &RemotePath, context: &Context) -> Resul
     Ok(Exit::Ok)
 }
 
-/// Writes entries as they come.
+/// Streams entries to stdout.
 struct Writer {
     json: bool,
     long: bool,
@@ -108,7 +108,7 @@ impl Writer {
     }
 }
 
-/// The time of writing for people: what the server says, milliseconds since 1970 turned into a date.
+/// Formats a modification time, which the server sends as text or as milliseconds since the Unix epoch.
 pub fn modified(value: Option<&serde_json::Value>) -> String {
     match value {
         Some(serde_json::Value::String(text)) => shown(text),

@@ -1,5 +1,5 @@
-//! Files that are written below one local directory, and never outside: every step goes through the open
-//! directory above it and follows no symlink, so that neither a stored name nor a link that lies in wait leads out.
+//! Writes downloaded files below one local directory, and never outside it. Each path segment is opened
+//! relative to its parent without following symlinks, so neither a stored name nor a planted link can escape.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,30 +18,30 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-/// Why a file can't be written.
+/// Why a local file cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    /// The stored name is no name for a local file.
+    /// The stored name would escape the root or is invalid locally.
     #[error("is no name for a local file (it would lead outside the target, or can't exist)")]
     UnsafeName,
-    /// Something other than a directory is in the way.
+    /// A parent in the path is not a directory.
     #[error("{0:?} is in the way: it is not a directory (symlinks are not followed below the target)")]
     InTheWay(String),
-    /// The file was moved while it was written.
+    /// The temporary file was moved or replaced while it was being written.
     #[error("{0:?}, where it was being written, is another file by now")]
     Moved(String),
-    /// A directory is where the file should be.
+    /// The destination is a directory.
     #[error("a directory of that name is in the way")]
     IsDirectory,
-    /// The system says no.
+    /// An operating system error.
     #[error("can't be written: {0}")]
     Io(#[from] io::Error),
 }
 
-/// The segments of a stored path as local names.
+/// Splits a stored path into local names.
 ///
 /// # Errors
-/// When one of them would lead outside, or can't exist.
+/// Fails if a segment would escape the root or is not a valid name.
 pub fn local_segments(relative: &str) -> Result<Vec<&str>, LocalError> {
     let inner = relative.strip_suffix('/').unwrap_or(relative);
     let segments: Vec<&str> = inner.split('/').collect();
@@ -49,15 +49,15 @@ pub fn local_segments(relative: &str) -> Result<Vec<&str>, LocalError> {
     if segments.iter().all(safe) { Ok(segments) } else { Err(LocalError::UnsafeName) }
 }
 
-/// The directory that all files go below. Cheap to clone.
+/// The directory that confines all writes. Cheap to clone.
 #[derive(Clone)]
 pub struct LocalRoot {
     directory: Arc<OwnedFd>,
-    /// Directories in which names are new, and may be gone after a power cut.
+    /// Directories with new entries that have not been synced yet.
     unsynced: Arc<Mutex<BTreeSet<String>>>,
 }
 
-/// The end of the names of files that are not whole.
+/// Suffix of partially downloaded files.
 const PART_ENDING: &str = ".hay-part";
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
@@ -65,18 +65,18 @@ const PART: OFlags = OFlags::RDWR.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK
 const NEW_PART: OFlags = PART.union(OFlags::CREATE).union(OFlags::EXCL);
 
 impl LocalRoot {
-    /// An existing directory. The caller named it, so it may be a symlink.
+    /// Opens an existing directory. It may be a symlink, because the user named it.
     pub fn open(path: &Path) -> io::Result<Self> {
         let directory = Arc::new(open(path, DIRECTORY, Mode::empty())?);
         Ok(Self { directory, unsynced: Arc::default() })
     }
 
-    /// Makes the directories of a stored path, the last segment included.
+    /// Creates a directory and its missing parents.
     pub fn make_directory(&self, relative: &str) -> Result<(), LocalError> {
         self.descend(&local_segments(relative)?).map(drop)
     }
 
-    /// The innermost of `segments`, made where missing.
+    /// Opens the directory at `segments`, creating missing ones on the way.
     fn descend(&self, segments: &[&str]) -> Result<Arc<OwnedFd>, LocalError> {
         let mut here = self.directory.clone();
         for segment in segments {
@@ -84,7 +84,7 @@ impl LocalRoot {
             let entered = match entered {
                 Err(Errno::NOENT) => {
                     match mkdirat(&here, *segment, Mode::from_raw_mode(0o777)) {
-                        // Another transfer may have made it just now.
+                        // A concurrent transfer may have just created it.
                         Ok(()) | Err(Errno::EXIST) => {}
                         Err(error) => return Err(LocalError::Io(error.into())),
                     }
@@ -101,8 +101,9 @@ impl LocalRoot {
         Ok(here)
     }
 
-    /// An empty file to write to, under another name until it is published. That name is always the same: what a command that was killed has left there is
-    /// taken over by the next one, but for a part of a large file: that is to be gone on with.
+    /// Creates an empty file that has a temporary name until it is published. The name is deterministic, so a
+    /// file left by a killed command is reused. A partial large file is left alone, so that it can still be
+    /// resumed.
     pub fn create(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
         let mut part = self.resume(relative, random)?;
         if part.file.metadata()?.len() > CHUNK_BYTES_MAX as u64 {
@@ -113,7 +114,7 @@ impl LocalRoot {
         Ok(part)
     }
 
-    /// An empty file that nobody else knows.
+    /// Creates an empty temporary file with a random name.
     fn own(&self, place: &Place, random: &dyn Random) -> Result<PartFile, LocalError> {
         let own = format!(".hay-{:016x}.part", random.u64());
         let fd = place.open(&own, NEW_PART).map_err(io::Error::from)?;
@@ -125,13 +126,14 @@ impl LocalRoot {
         PartFile { directory, part, name, file: File::from(fd), end, above, unsynced: self.unsynced.clone() }
     }
 
-    /// The same for a large file: what is there of it is gone on with, and what comes of it stays when this goes away unfinished. Nobody else writes to it
-    /// meanwhile: whoever comes second has a file of his own.
+    /// Opens the resumable temporary file of a large download. Existing data is kept, and the file survives
+    /// being dropped unfinished. It is locked, so a concurrent download gets a separate file.
     pub fn resume(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
         let place = Place::of(self, relative)?;
         let lock = |fd: &OwnedFd| flock(fd, FlockOperation::NonBlockingLockExclusive);
         let part = part_name(&place.name);
-        // Whoever makes it has it, unless somebody else has locked it in between. Some file systems know no locks: there nobody takes over what he finds.
+        // The creator owns the file unless another process locked it first. On file systems without locks, an
+        // existing file is never reused.
         if let Ok(fd) = place.open(&part, NEW_PART)
             && lock(&fd) != Err(Errno::WOULDBLOCK)
             && is_plainly(&place.directory, &part, &fd)
@@ -149,13 +151,15 @@ impl LocalRoot {
         Ok(own)
     }
 
-    /// A file was found at a stored path that an earlier command has left there: its name may be new, too.
+    /// Marks the directory of an already existing file for syncing, since an interrupted command may not have
+    /// synced it.
     pub fn found(&self, relative: &str) {
         let above = relative.rsplit_once('/').map_or("", |(above, _)| above);
         self.unsynced.lock().insert(above.to_owned());
     }
 
-    /// Has the names of all that was published outlive a power cut. For many files that costs less at the end than one by one. Blocks.
+    /// Makes the names of all published files durable. Syncing once at the end is cheaper than once per file.
+    /// Blocks.
     pub fn sync_names(&self) -> Result<(), LocalError> {
         let mut directories = BTreeSet::new();
         for directory in std::mem::take(&mut *self.unsynced.lock()) {
@@ -167,7 +171,7 @@ impl LocalRoot {
             let path = if directory.is_empty() { "." } else { &directory };
             let synced = openat(&self.directory, path, DIRECTORY, Mode::empty()).and_then(fsync);
             match synced {
-                // Not every file system does that for directories; and somebody may have removed one meanwhile.
+                // Some file systems cannot sync directories, and a directory may have been removed since.
                 Ok(()) | Err(Errno::INVAL | Errno::NOENT) => {}
                 Err(error) => return Err(LocalError::Io(error.into())),
             }
@@ -175,7 +179,7 @@ impl LocalRoot {
         Ok(())
     }
 
-    /// The file at a stored path, to be read, if there is one; symlinks are not followed.
+    /// Opens an existing regular file for reading, without following symlinks.
     pub fn existing(&self, relative: &str) -> Option<File> {
         let segments = local_segments(relative).ok()?;
         let (name, above) = segments.split_last()?;
@@ -188,7 +192,7 @@ impl LocalRoot {
         file.metadata().is_ok_and(|metadata| metadata.is_file()).then_some(file)
     }
 
-    /// Whether something is at a stored path, symlinks not followed.
+    /// Whether an entry exists at a stored path. A final symlink is not followed.
     pub fn exists(&self, relative: &str) -> Result<bool, LocalError> {
         let segments = local_segments(relative)?;
         let path = segments.join("/");
@@ -200,11 +204,11 @@ impl LocalRoot {
     }
 }
 
-/// Where a file is to be.
+/// A file's destination: its open parent directory and its name.
 #[derive(Clone)]
 struct Place {
     directory: Arc<OwnedFd>,
-    /// The path of the directory below the root.
+    /// The parent directory's path relative to the root.
     above: String,
     name: String,
 }
@@ -221,13 +225,13 @@ impl Place {
     }
 }
 
-/// Whether a file of this name is what a download left that is not whole.
+/// Whether `name` is the temporary name of a partial download.
 pub fn is_part(name: &str) -> bool {
     name.starts_with('.')
         && (name.ends_with(PART_ENDING) || (name.starts_with(".hay-") && name.ends_with(".part")))
 }
 
-/// The name under which a file stands until it is whole.
+/// Returns a file's temporary name, using a hash if it would be too long.
 fn part_name(name: &str) -> String {
     const NAME_BYTES_MAX: usize = 255;
     let part = format!(".{name}{PART_ENDING}");
@@ -238,8 +242,8 @@ fn part_name(name: &str) -> String {
     format!(".{hash:.32}{PART_ENDING}")
 }
 
-/// Whether an open file is a regular one that stands under this name and no other: what lies in wait there must not be written to, nor what another
-/// command has made the whole file of just now.
+/// Whether `file` is a regular file whose only link is `name`. This prevents writing through a planted link,
+/// or to a file that another command has just published.
 fn is_plainly(directory: &OwnedFd, name: &str, file: impl AsFd) -> bool {
     let (Ok(open), Ok(there)) = (fstat(file), statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)) else {
         return false;
@@ -248,23 +252,24 @@ fn is_plainly(directory: &OwnedFd, name: &str, file: impl AsFd) -> bool {
     is_file && open.st_nlink == 1 && (open.st_dev, open.st_ino) == (there.st_dev, there.st_ino)
 }
 
-/// Whoever owns a file can write to it later, when it was found to be right: what somebody else has put there is not gone on with.
+/// Whether two files have the same owner. Another user's partial file is never resumed, because that user
+/// could modify it after verification.
 fn have_one_owner(one: impl AsFd, other: impl AsFd) -> bool {
     matches!((fstat(one), fstat(other)), (Ok(one), Ok(other)) if one.st_uid == other.st_uid)
 }
 
-/// What becomes of a file that is not whole.
+/// What happens to a temporary file when it is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// It goes.
+    /// It is deleted.
     Removed,
-    /// It stays, to be gone on with.
+    /// It is kept for resuming, unless it is empty.
     Kept,
-    /// It has its name.
+    /// It has been renamed to its final name.
     Published,
 }
 
-/// A file that is not yet there. Goes away with this, unless it was published or is to be gone on with.
+/// A file under its temporary name. Dropping it deletes it, unless it was published or is resumable.
 pub struct PartFile {
     directory: Arc<OwnedFd>,
     part: String,
@@ -276,22 +281,22 @@ pub struct PartFile {
 }
 
 impl PartFile {
-    /// The file to write to.
     pub fn file(&mut self) -> &mut File {
         &mut self.file
     }
 
-    /// Another handle of it.
+    /// Duplicates the file descriptor.
     pub fn handle(&self) -> io::Result<File> {
         self.file.try_clone()
     }
 
-    /// Lets the file appear under its name, in the place of one that may be there. After a power cut there is one of them, whole; that it is this one,
-    /// [`LocalRoot::sync_names`] makes sure. Blocks.
+    /// Renames the file to its final name, replacing any existing file. After a power loss, either the old or
+    /// the new file is intact; [`LocalRoot::sync_names`] ensures that it is the new one. Blocks.
     pub fn publish(mut self) -> Result<(), LocalError> {
-        // Before it has its name: one that was there is replaced by the whole or stays. And some disks say only now that they are full.
+        // Sync before renaming, so that an existing file is replaced only by a complete one. Some file
+        // systems also report a full disk only now.
         if let Err(error) = self.file.sync_data() {
-            // What could not be written may stand in memory still, where the next try would find it right.
+            // The unwritten data may still be in the page cache, where a retry would verify it as correct.
             self.end = End::Removed;
             return Err(LocalError::Io(error));
         }
@@ -313,10 +318,10 @@ impl Drop for PartFile {
         let is_empty = || self.file.metadata().is_ok_and(|metadata| metadata.len() == 0);
         let is_left = self.end == End::Removed || (self.end == End::Kept && is_empty());
         if is_left && is_plainly(&self.directory, &self.part, &self.file) {
-            // What can't be removed now stays under a name that says what it is.
+            // If this fails, the leftover file is recognisable by its name.
             let _ = unlinkat(&self.directory, &self.part, AtFlags::empty());
         }
-        // A child that this process has just forked would hold it until it runs its own program.
+        // Unlock explicitly, because a freshly forked child would hold the lock until it calls exec.
         let _ = flock(&self.file, FlockOperation::Unlock);
     }
 }
@@ -385,7 +390,7 @@ mod tests {
         let root = LocalRoot::open(&inside).unwrap();
         assert!(matches!(put(&root, "dir/victim", b"x"), Err(LocalError::InTheWay(_))));
         assert!(matches!(root.make_directory("dir/sub"), Err(LocalError::InTheWay(_))));
-        // The link itself is replaced, what it points to is not touched.
+        // The link itself is replaced; its target is untouched.
         put(&root, "file", b"new").unwrap();
         assert_eq!(std::fs::read(outside.join("victim")).unwrap(), b"kept");
         assert_eq!(names(&outside), ["victim"]);
@@ -395,7 +400,7 @@ mod tests {
     fn what_was_left_of_a_small_file_is_taken_over_by_one_at_a_time() {
         let dir = tempfile::tempdir().unwrap();
         let root = LocalRoot::open(dir.path()).unwrap();
-        // By a command that was killed.
+        // Left over by a killed command.
         std::fs::write(dir.path().join(part_name("a")), b"more than there is now").unwrap();
         put(&root, "a", b"one").unwrap();
         assert_eq!(names(dir.path()), ["a"]);
@@ -409,7 +414,7 @@ mod tests {
         assert_eq!(names(dir.path()), ["a"]);
     }
 
-    /// Files of procfs can't be synced, as if the disk had failed.
+    /// procfs files cannot be synced, which simulates a disk failure.
     #[test]
     fn what_does_not_reach_the_disk_gets_no_name() {
         let root = LocalRoot::open(Path::new("/proc/self")).unwrap();
@@ -434,7 +439,7 @@ mod tests {
         assert_eq!(names(&dir.path().join("a")), [".large.hay-part"]);
         let again = root.resume("a/large", random.as_ref()).unwrap();
         assert_eq!(again.file.metadata().unwrap().len(), 4);
-        // Whoever wants a new one, as nobody could say how large it is, leaves alone what came of a large one.
+        // `create`, used when the size is unknown, must not discard a partial large file.
         let most = CHUNK_BYTES_MAX as u64 + 1;
         again.file.set_len(most).unwrap();
         drop(again);
@@ -464,7 +469,7 @@ mod tests {
             assert_eq!(std::fs::read(dir.path().join(name)).unwrap(), b"new");
         }
         assert_eq!(std::fs::read(&victim).unwrap(), b"kept");
-        // Somebody puts another file in the place of the part while it is written.
+        // The temporary file is replaced while it is being written.
         let part = root.resume("moved", random.as_ref()).unwrap();
         std::fs::rename(&victim, dir.path().join(part_name("moved"))).unwrap();
         assert!(matches!(part.publish(), Err(LocalError::Moved(_))));

@@ -5,7 +5,7 @@ use hay_http_client::remote::RemotePath;
 
 use crate::flags::MkdirArgs;
 
-/// Makes directories, and those above them.
+/// Creates directories, including missing parents.
 pub async fn make_directory(args: MkdirArgs, context: Context) -> Result<Exit, Stop> {
     let mut made = Vec::new();
     for path in &args.paths {

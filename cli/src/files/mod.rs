@@ -1,4 +1,4 @@
-//! The commands that move, list and remove files.
+//! The commands that transfer, list and remove files.
 
 mod archive;
 mod cat;

@@ -19,20 +19,20 @@ use super::upload::{Destination, upload_file, upload_stdin};
 use super::walk::{Found, walk};
 use crate::flags::PutArgs;
 
-/// Files found and not yet sent: so far the walk may run ahead, and the progress bar's total with it.
+/// How many files the directory walk, and with it the progress bar's total, may run ahead of the uploads.
 const FOUND_WAITING: usize = 16_384;
-/// More than this many at once only queue at the server.
+/// Maximum concurrent transfers. More would only queue at the server.
 pub const JOBS_MAX: usize = 256;
-/// Where all together are limited, each has so many bytes a second: a server gives up whoever sends much less.
+/// Minimum share of `--bandwidth` per transfer, because the server times out much slower clients.
 const BYTES_PER_S_EACH: u64 = 32 << 10;
 
-/// Files that go at once, of those that were asked for.
+/// Returns the number of concurrent transfers: `wanted`, capped by `JOBS_MAX` and by the bandwidth.
 pub fn jobs(wanted: NonZeroUsize, bandwidth: Option<u64>) -> usize {
     let bearable = bandwidth.map_or(u64::MAX, |bytes_per_s| (bytes_per_s / BYTES_PER_S_EACH).max(1));
     wanted.get().min(JOBS_MAX).min(usize::try_from(bearable).unwrap_or(JOBS_MAX))
 }
 
-/// Stores a file, stdin or a folder.
+/// Uploads a file, stdin or a directory.
 pub async fn put(args: PutArgs, context: Context) -> Result<Exit, Stop> {
     let target = RemotePath::parse(&args.target)?;
     let context = context.limited(args.bandwidth);
@@ -46,7 +46,7 @@ pub async fn put(args: PutArgs, context: Context) -> Result<Exit, Stop> {
         return Err(Stop::usage(format!("{} is a folder: use -r", args.source.display())));
     }
     let path = match args.source.file_name().and_then(OsStr::to_str) {
-        // A directory that is there takes it without a slash, too, as it takes what is copied or moved.
+        // An existing directory receives the file even without a trailing slash, as in `hay cp` and `hay mv`.
         Some(name) if local.is_some() && !target.is_directory() => {
             new_name(&RemotePath::parse(name)?, &path, &context).await?
         }
@@ -79,7 +79,7 @@ pub async fn put(args: PutArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// The path of a single file: as named, or below a directory that was named with a slash.
+/// The destination of a single file: `target` itself, or a path inside it if it ends in a slash.
 fn single_target(source: &Path, target: &RemotePath, stdin: bool) -> Result<RemotePath, Stop> {
     if !target.is_directory() {
         return Ok(target.clone());
@@ -96,13 +96,13 @@ fn single_target(source: &Path, target: &RemotePath, stdin: bool) -> Result<Remo
     Ok(target.join(name)?)
 }
 
-/// What a transfer left behind.
+/// What a successful transfer created.
 enum Done {
     File { bytes: u64 },
     Directory,
 }
 
-/// One transfer's end.
+/// A transfer's path and result.
 type Sent = (String, Result<Done, Stop>);
 
 struct FolderPut<'a> {
@@ -113,7 +113,7 @@ struct FolderPut<'a> {
     progress: Progress,
     tally: Tally,
     running: JoinSet<Sent>,
-    // The server is gone: the rest of the folder would only wait for its turn to fail.
+    // A fatal error, such as an unreachable server, after which no more transfers are started.
     gone: Option<Stop>,
 }
 
@@ -147,7 +147,7 @@ pub fn check_folder(source: &Path) -> Result<(), Stop> {
     }
 }
 
-/// Walks a folder on a thread of its own.
+/// Walks a local directory on a blocking thread.
 pub fn walk_in_background(source: PathBuf, follow: bool, progress: Progress) -> mpsc::Receiver<Found> {
     let (tx, rx) = mpsc::channel(FOUND_WAITING);
     tokio::task::spawn_blocking(move || {
@@ -252,10 +252,10 @@ mod tests {
         for (status, headers, expected) in [
             ("200 OK", "x-haystore-type: directory\r\n", "docs/notes.txt"),
             ("404 Not Found", "", "docs"),
-            // A file has the name, or a link that leads nowhere.
+            // The target is a file or a broken link.
             ("409 Conflict", "", "docs"),
             ("410 Gone", "", "docs"),
-            // Nothing can have it: why, the put is told.
+            // The target is invalid. The PUT will get the reason.
             ("400 Bad Request", "", "docs"),
         ] {
             let stored = format!("etag: \"{}\"\r\n", content_hash(b"notes"));

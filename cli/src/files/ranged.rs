@@ -1,7 +1,9 @@
-//! Large files on their way here: in ranges, several at once, and only those that are not here yet.
+//! Resumable downloads of large files. Ranges are fetched in parallel, skipping chunks that are already on
+//! disk.
 //!
-//! What has come of a file is told by its hashes, chunk by chunk. So the same command goes on where one was interrupted, and of a file that was replaced
-//! since then what is still the same stays. The whole appears under its name once each of its chunks was found to be right.
+//! Local data is checked against each chunk's hash. Rerunning a command therefore resumes it, and unchanged
+//! chunks are reused even if the file was replaced. The file gets its final name once every chunk is
+//! verified.
 
 use std::fs::File;
 use std::io;
@@ -24,20 +26,20 @@ use tokio::task::{JoinError, JoinSet};
 use super::download::{DownloadError, settle};
 use super::local::LocalRoot;
 
-/// Chunks that follow each other are asked for together, up to about so many bytes.
+/// Consecutive chunks are requested together, up to about this many bytes.
 const SPAN_BYTES: u64 = 16 << 20;
-/// Ranges of one file that come at once.
+/// Number of ranges of one file that are fetched concurrently.
 const AT_ONCE: usize = 4;
-/// The same of all files.
+/// Limits the ranges in flight across all files.
 static PLACES: Semaphore = Semaphore::const_new(2 * AT_ONCE);
-/// A file that is replaced again and again while it comes is given up.
+/// The download fails if the file keeps being replaced and this many versions were tried.
 const VERSIONS_MAX: u32 = 5;
 const READ_BYTES: usize = 256 << 10;
 
-/// Fetches a large file to a path below a directory, verified before it appears there.
+/// Downloads a large file to `relative` below `root`, and verifies it before giving it its name.
 ///
 /// # Errors
-/// After the retries. What has come stays for another try.
+/// Downloaded data stays on disk after a failure, so that the download can be resumed.
 pub async fn fetch(
     client: &Client,
     path: &RemotePath,
@@ -70,7 +72,7 @@ pub async fn fetch(
     }
 }
 
-/// A version of a file, and the local file that becomes it.
+/// One version of a stored file, and the local file that it is downloaded into.
 struct Version {
     client: Client,
     path: RemotePath,
@@ -80,7 +82,7 @@ struct Version {
 }
 
 impl Version {
-    /// What stands at a path now.
+    /// Looks up the current version at `path`.
     async fn now(
         client: &Client,
         path: &RemotePath,
@@ -96,7 +98,8 @@ impl Version {
         Ok(Arc::new(Self { client: client.clone(), path: path.clone(), known, file, progress }))
     }
 
-    /// Fetches what is missing. False: `there`, the file that has the name already, is the same.
+    /// Downloads the missing chunks. Returns `false` without downloading if `there`, the file already at the
+    /// destination, is identical.
     async fn come(self: &Arc<Self>, there: Option<File>) -> Result<bool, DownloadError> {
         let size = self.known.size;
         if let Some(there) = there.filter(|there| there.metadata().is_ok_and(|there| there.len() == size))
@@ -117,14 +120,14 @@ impl Version {
                 failed = failed.or(ended(running.join_next().await));
             }
         }
-        // Whatever came of it, nobody writes to the file after this.
+        // Wait for all tasks even after a failure, so that none writes to the file later.
         while !running.is_empty() {
             failed = failed.or(ended(running.join_next().await));
         }
         failed.map_or(Ok(true), Err)
     }
 
-    /// Whether a file has all of it.
+    /// Whether a local file contains this entire version.
     async fn is_in(self: &Arc<Self>, there: File) -> Result<bool, DownloadError> {
         let (mut spans, there) = (Spans::new(self), Arc::new(there));
         while let Some(span) = spans.next().await? {
@@ -136,9 +139,9 @@ impl Version {
         Ok(true)
     }
 
-    /// Fetches a span from its first chunk on that is not here.
+    /// Downloads a span, starting at its first missing chunk.
     async fn fetch(self: Arc<Self>, span: Span) -> Result<(), DownloadError> {
-        // It is never closed.
+        // The semaphore is never closed, so this cannot fail.
         let _place = PLACES.acquire().await;
         let this = Arc::clone(&self);
         let span = blocking(move || {
@@ -160,7 +163,7 @@ impl Version {
         settle(taker.await, fetched)
     }
 
-    /// Writes a span as it comes, and compares each of its chunks with its hash. Blocks.
+    /// Writes a span as it arrives and verifies each chunk's hash. Blocks.
     fn take(&self, span: &Span, mut coming: mpsc::Receiver<Coming>) -> Result<(), DownloadError> {
         let (mut at, mut piece) = (span.start, Bytes::new());
         for chunk in &span.chunks {
@@ -186,7 +189,7 @@ impl Version {
     }
 }
 
-/// Chunks that follow each other in a file.
+/// Consecutive chunks of a file.
 struct Span {
     start: u64,
     chunks: Vec<Chunk>,
@@ -197,7 +200,7 @@ impl Span {
         self.start..self.start + bytes_of(&self.chunks)
     }
 
-    /// How many of them, from the first on, a file has where they belong. Blocks.
+    /// Counts the leading chunks that `file` already has at the right offsets. Blocks.
     fn count_in(&self, file: &File) -> io::Result<usize> {
         let (mut at, mut buffer) = (self.start, vec![0; READ_BYTES]);
         for (count, chunk) in self.chunks.iter().enumerate() {
@@ -209,7 +212,7 @@ impl Span {
         Ok(self.chunks.len())
     }
 
-    /// Bytes of the first `count` chunks, and those behind them.
+    /// Returns the size of the first `count` chunks, and the span of the remaining ones.
     fn split(mut self, count: usize) -> (u64, Self) {
         let behind = self.chunks.split_off(count.min(self.chunks.len()));
         let bytes = bytes_of(&self.chunks);
@@ -217,11 +220,11 @@ impl Span {
     }
 }
 
-/// The chunks of a file, as its list comes.
+/// Pages through a file's chunk list and groups it into spans.
 struct Spans<'v> {
     version: &'v Version,
     page: std::vec::IntoIter<FileChunk>,
-    /// Where the next page begins. `None`: there is none.
+    /// Cursor for the next page, or `None` after the last page.
     next: Option<Option<u64>>,
     at: u64,
     root: RootBuilder,
@@ -234,7 +237,8 @@ impl<'v> Spans<'v> {
         Self { version, page, next: Some(None), at: 0, root: RootBuilder::new(), first: None }
     }
 
-    /// The next span; `None` once all came and are what the file's content hash is made of.
+    /// Returns the next span. At the end, verifies the chunk list against the file's content hash and returns
+    /// `None`.
     async fn next(&mut self) -> Result<Option<Span>, DownloadError> {
         let version = self.version;
         let Version { client, path, known, .. } = version;
@@ -275,7 +279,7 @@ fn bytes_of(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// Whether a file has a chunk at this place.
+/// Whether `file` contains `chunk` at offset `at`.
 fn holds(file: &File, mut at: u64, chunk: &Chunk, buffer: &mut [u8]) -> io::Result<bool> {
     let (mut hasher, mut left) = (Sha256::new(), chunk.size as usize);
     while left > 0 {
@@ -297,7 +301,7 @@ fn compare(expected: ContentHash, got: ContentHash) -> Result<(), DownloadError>
     if got == expected { Ok(()) } else { Err(DownloadError::Damaged { expected, got }) }
 }
 
-/// Why a task failed, if it did.
+/// Returns a task's error, if it failed.
 fn ended(task: Option<Result<Result<(), DownloadError>, JoinError>>) -> Option<DownloadError> {
     task?.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into())).err()
 }
@@ -328,7 +332,7 @@ mod tests {
 
     fn head(of: &[&[u8]]) -> Act {
         let etag = format!("etag: \"{}\"\r\n", manifest::content_hash(&chunks(of)));
-        // Without a body, as HEAD is answered, and with its length.
+        // A HEAD response has the length but no body.
         let mut bytes = answer("200 OK", &etag, &of.concat());
         bytes.truncate(bytes.len() - of.concat().len());
         Act::Answer(bytes)
@@ -358,7 +362,7 @@ mod tests {
         Act::Answer(bytes)
     }
 
-    /// Fetches by a script into a directory, and gives what came of it and the ranges that were asked for.
+    /// Downloads from a scripted server into `dir`. Returns the result and the requested ranges.
     async fn fetched(
         dir: &std::path::Path,
         script: Vec<Act>,
@@ -402,7 +406,7 @@ mod tests {
         let (path, root) = (RemotePath::parse("/x").unwrap(), LocalRoot::open(dir.path()).unwrap());
         let place = (root.clone(), "a/x".to_owned());
         fetch(&client, &path, place, &Progress::hidden()).await.unwrap();
-        // That its directory is synced shows where something else has the place of that.
+        // Replace the directory with a file: the resulting error proves that it is synced.
         std::fs::remove_dir_all(&above).unwrap();
         std::fs::write(&above, "").unwrap();
         assert!(root.sync_names().is_err());
@@ -442,7 +446,7 @@ mod tests {
         }
         let (damaged, _) = fetched(dir.path(), vec![head(&CHUNKS), list(&CHUNKS), bytes]).await;
         assert!(matches!(damaged, Err(DownloadError::Damaged { .. })), "{damaged:?}");
-        // A list that says that it is of this file, and is of another.
+        // A chunk list with this file's ETag but another file's chunks.
         let Act::Answer(list) = list(&wrong) else { panic!("it is an answer") };
         let tag = |of: &[&[u8]]| manifest::content_hash(&chunks(of)).to_string();
         let list = String::from_utf8(list).unwrap().replace(&tag(&wrong), &tag(&CHUNKS));

@@ -63,7 +63,7 @@ pub async fn remove(args: RmArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// The end after some went and one did not: programs must hear of those that went.
+/// Reports a partial failure. JSON output must still list the paths that were removed.
 fn in_part(removed: &[Removed], stop: &Stop, context: &Context) -> Result<Exit, Stop> {
     context.out.note(format_args!("hay: {}", stop.message));
     if context.out.json() {
@@ -94,7 +94,7 @@ async fn dry_run(targets: &[(RemotePath, bool)], context: &Context) -> Result<Ex
             context.out.note(format_args!("{would_go} would go; nothing was removed"));
         }
         Ok(()) => {}
-        // The document on stdout holds the error already.
+        // The JSON on stdout already contains the error.
         Err(stop) if plan.json => {
             context.out.note(format_args!("hay: {}", stop.message));
             return Ok(stop.exit);
@@ -104,7 +104,7 @@ async fn dry_run(targets: &[(RemotePath, bool)], context: &Context) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// What would go, said as it is found: a directory may hold more than fits memory.
+/// Streams the output of a dry run, because the full listing may not fit in memory.
 struct Plan<W> {
     out: W,
     json: bool,
@@ -119,7 +119,7 @@ impl<W: Write> Plan<W> {
         Ok(())
     }
 
-    /// Ends the document, which is whole also where the list is not.
+    /// Closes the JSON document, which must be valid even if the listing failed.
     fn end(&mut self, stopped: Option<&Stop>) -> io::Result<()> {
         if self.json {
             self.out.write_all(b"]")?;
@@ -142,7 +142,7 @@ impl<W: Write> Plan<W> {
         Ok(())
     }
 
-    /// What is in a directory, page by page.
+    /// Prints a directory's contents, one page at a time.
     async fn inside(&mut self, directory: &RemotePath, context: &Context) -> Result<(), Stop> {
         let mut after: Option<String> = None;
         loop {

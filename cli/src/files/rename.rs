@@ -31,7 +31,7 @@ pub async fn rename(args: MvArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// A directory that is there takes what is moved; anything else is its new name.
+/// Resolves the destination: a path inside `to` if that is a directory, or else `to` itself.
 pub(super) async fn new_name(
     from: &RemotePath,
     to: &RemotePath,
@@ -42,8 +42,8 @@ pub(super) async fn new_name(
         Err(error) if Stop::from(error.clone()).exit == Exit::NotFound => {
             to.is_directory() && !from.is_directory()
         }
-        // A file has the name, or a link that leads nowhere, or nothing can have it. What comes of that the server says in words where it is to act; to a look it
-        // gives none.
+        // The target is a file, a broken link or an invalid path. Let the real request fail if it must:
+        // unlike HEAD, it gets an error message.
         Err(hay_http_client::ApiError::Refused { status: 400 | 409 | 410, .. }) => false,
         Err(error) => return Err(Stop::from(error).about(&to.shown())),
     };

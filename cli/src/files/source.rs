@@ -1,4 +1,4 @@
-//! A local file on its way to the server: opened once, its length promised, and looked at again at the end.
+//! Reads a local file for upload, and detects whether it changed while being read.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Read};
@@ -14,28 +14,28 @@ use hay_http_client::Piece;
 use rustix::fs::OFlags;
 use tokio::sync::mpsc;
 
-/// Files up to this size are read at once, and can be sent again from memory.
+/// Files up to this size are read in one piece, and can be resent from memory.
 pub const WHOLE_BYTES_MAX: u64 = 1 << 20;
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Why a local file can't be stored.
+/// Why a local file cannot be uploaded.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// It can't be opened or read.
+    /// The file cannot be opened or read.
     #[error("can't be read: {0}")]
     Io(#[from] io::Error),
-    /// A directory, pipe or device.
+    /// The path is a directory, pipe or device.
     #[error("is not a regular file")]
     NotAFile,
-    /// Somebody writes to it.
+    /// The file was modified while being read.
     #[error("changed while it was being read; nothing of it was stored")]
     Changed,
-    /// The connection took no more. Whoever sends knows why.
+    /// The connection stopped accepting data. The sending task has the cause.
     #[error("the connection took no more")]
     Closed,
 }
 
-/// What must stay the same while a file is read.
+/// The metadata that must not change while a file is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Look {
     len: u64,
@@ -50,14 +50,12 @@ impl Look {
 
 /// A file ready to be sent.
 pub enum Source {
-    /// Read whole.
+    /// A small file, already in memory.
     Whole {
-        /// Its bytes.
         bytes: Bytes,
-        /// Their content hash.
         hash: ContentHash,
     },
-    /// To be streamed by [`Opened::send`].
+    /// A large file, to be streamed by [`Opened::send`].
     Stream(Opened),
 }
 
@@ -69,7 +67,7 @@ pub struct Opened {
 
 /// Opens a file, and reads it if it is small. Blocks.
 pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
-    // O_NONBLOCK: a pipe that took the file's place must not hold us for ever.
+    // O_NONBLOCK prevents hanging if the file was replaced by a pipe.
     let mut flags = OFlags::NONBLOCK;
     if !follow {
         flags |= OFlags::NOFOLLOW;
@@ -93,17 +91,16 @@ pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
 }
 
 impl Opened {
-    /// Its length.
     pub fn len(&self) -> u64 {
         self.look.len
     }
 
-    /// Whether somebody has written to it since it was opened.
+    /// Whether the length or modification time has changed since the file was opened.
     pub fn has_changed(&self) -> io::Result<bool> {
         Ok(Look::at(&self.file.metadata()?) != self.look)
     }
 
-    /// `length` bytes from `offset` on. Blocks.
+    /// Reads exactly `length` bytes at `offset`. Blocks.
     pub fn read_at(&self, offset: u64, length: usize) -> Result<Bytes, SourceError> {
         let mut buffer = vec![0; length];
         match self.file.read_exact_at(&mut buffer, offset) {
@@ -113,10 +110,10 @@ impl Opened {
         }
     }
 
-    /// Sends the file, and returns its content hash. Blocks; `stop` ends it early.
+    /// Streams the file and returns its content hash. Blocks; setting `stop` aborts it.
     ///
-    /// The last piece goes only when the file was seen to be unchanged: the server then has fewer bytes than were
-    /// announced, and nothing appears.
+    /// The last piece is sent only if the file is unchanged. Otherwise the server receives fewer bytes than
+    /// declared and stores nothing.
     pub fn send(
         mut self,
         pieces: &mpsc::Sender<io::Result<Piece>>,
@@ -125,7 +122,7 @@ impl Opened {
     ) -> Result<ContentHash, SourceError> {
         let ended = self.send_all(pieces, stop, progress);
         if ended.is_err() {
-            // The body must fail, not end. Where nobody listens any more, it has failed already.
+            // The body must fail rather than end normally. If the receiver is gone, it has already failed.
             let _ = pieces.try_send(Err(io::Error::other("the local file could not be read whole")));
         }
         ended
@@ -155,13 +152,13 @@ impl Opened {
             progress.advance(piece.len() as u64);
             pieces.blocking_send(Ok(Piece::Data(piece))).map_err(|_| SourceError::Closed)?;
         }
-        // Where the length was announced, the connection may have closed its ear after the last byte.
+        // With a declared length, the connection may drop the receiver right after the last byte.
         let _ = pieces.blocking_send(Ok(Piece::End));
         Ok(hasher.finish())
     }
 }
 
-/// Up to a piece; empty at the end.
+/// Reads up to `at_most` bytes, capped at one piece. Returns an empty buffer at the end of the input.
 pub fn read_piece(file: &mut impl Read, at_most: u64) -> io::Result<Bytes> {
     let mut buffer = vec![0; usize::try_from(at_most).unwrap_or(usize::MAX).min(PIECE_BYTES)];
     let mut filled = 0;

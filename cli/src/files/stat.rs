@@ -9,11 +9,11 @@ use hay_http_client::{EntryType, FileChunk, Stat};
 
 use crate::flags::StatArgs;
 
-/// What a look gives at something of another tenant's that can't be read any more, by an import or a link: to remove it and to rename it is all that can
-/// be done with it. The answer has no body that would say it in words.
+/// Error code of a HEAD request for a revoked import or a broken link, which can only be removed or renamed.
+/// HEAD responses have no body with a more specific code.
 pub const GONE: &str = "http_410";
 
-/// Shows what HEAD tells of a path.
+/// Prints the metadata of a file or directory.
 pub async fn stat(args: StatArgs, context: Context) -> Result<Exit, Stop> {
     let path = RemotePath::parse(&args.path)?;
     let mut stat = stat_either(&context, &path).await.map_err(|stop| stop.about(&path.shown()))?;
@@ -59,14 +59,14 @@ pub async fn stat(args: StatArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// A path may be typed without the slash that a directory's name ends in.
+/// Looks up a path as given, then as a directory, since users may omit the trailing slash.
 pub async fn stat_either(context: &Context, path: &RemotePath) -> Result<Stat, Stop> {
     match context.client.stat(path).await {
         Err(error)
             if !path.is_directory()
                 && matches!(error.code(), Some(ErrorCode::IsDirectory | ErrorCode::NotFound) | None) =>
         {
-            // What the first answer said is the better word where the second try finds nothing either.
+            // If both fail, the first error is the more informative one.
             context.client.stat(&path.as_directory()).await.map_err(|_| error.into())
         }
         other => Ok(other?),

@@ -1,72 +1,64 @@
-//! What a recursive command did, and what it could not do.
+//! Counts and reports the results of a recursive command.
 
 use hay_command::{Exit, Output, Progress, Stop};
 use hay_common::units::{counted, show_bytes};
 use serde::Serialize;
 
-/// Failures that are kept by name; all are counted, and all are written to stderr as they happen.
+/// Maximum number of failures listed in the summary. All are counted and printed to stderr as they occur.
 const FAILURES_KEPT: usize = 1_000;
 
-/// One thing that failed.
+/// A file or directory that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Failed {
-    /// Which file or directory.
     pub path: String,
-    /// A stable word.
+    /// A stable, machine-readable error code.
     pub code: String,
-    /// Why.
     pub message: String,
 }
 
-/// What was passed over on purpose.
+/// Counts of entries that were deliberately skipped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Skipped {
-    /// Symlinks.
     pub symlinks: u64,
     /// Sockets, pipes and devices.
     pub special: u64,
-    /// What interrupted downloads have left.
+    /// Partial files left by interrupted downloads.
     pub parts: u64,
-    /// Shared namespaces: each is fetched by its own path.
+    /// Shared namespaces, which must be downloaded by their own paths.
     pub namespaces: u64,
 }
 
-/// The counts of a recursive command.
+/// The totals of a recursive command.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Tally {
-    /// Files done.
+    /// Number of files processed successfully.
     pub files: u64,
-    /// Their bytes.
+    /// Total size of those files.
     pub bytes: u64,
-    /// Directories made on their own.
+    /// Number of directories created explicitly.
     pub directories: u64,
-    /// What was passed over.
     pub skipped: Skipped,
-    /// How many failed.
+    /// Number of failures.
     pub failed: u64,
-    /// The first of them.
+    /// The first `FAILURES_KEPT` failures.
     pub failures: Vec<Failed>,
 }
 
-/// How a recursive command ended.
+/// Details for the summary of a recursive command.
 pub struct End<'a> {
-    /// Between which places, by the names that they have in the JSON.
+    /// Source and destination, each with its JSON field name.
     pub places: &'a [(&'static str, String)],
-    /// Where all went, as people are told.
+    /// The destination, as shown in text output.
     pub to: String,
-    /// What was done with it.
+    /// The action as a past participle, such as "copied".
     pub done: &'static str,
-    /// How long it took.
     pub seconds: f64,
-    /// Why it stopped early.
+    /// The error that stopped the command early, if any.
     pub gone: Option<Stop>,
 }
 
 impl Tally {
-    /// Tells what was done, and how it ended.
-    ///
-    /// # Errors
-    /// Where stdout takes nothing.
+    /// Prints the summary and returns the exit code.
     pub fn tell(&self, out: Output, end: End<'_>) -> Result<Exit, Stop> {
         let End { places, to, done, seconds, gone } = end;
         if out.json() {
@@ -91,13 +83,13 @@ impl Tally {
         }
     }
 
-    /// A file is done.
+    /// Counts a successful file.
     pub fn file(&mut self, bytes: u64) {
         self.files += 1;
         self.bytes += bytes;
     }
 
-    /// Something failed: it is said at once, and counted.
+    /// Prints a failure immediately and counts it.
     pub fn fail(&mut self, path: &str, stop: &Stop, out: Output, progress: &Progress) {
         let path = hay_common::text::shown(path);
         progress.say(|| out.note(format_args!("hay: {path}: {}", stop.message)));
@@ -111,7 +103,7 @@ impl Tally {
         }
     }
 
-    /// The exit code that the counts amount to.
+    /// The exit code for these totals.
     pub fn exit(&self) -> Exit {
         match (self.failed, self.files + self.directories) {
             (0, _) => Exit::Ok,
@@ -120,7 +112,7 @@ impl Tally {
         }
     }
 
-    /// The remarks behind a summary line: what was skipped and what failed.
+    /// The suffix of a summary line, listing skipped and failed entries.
     pub fn remarks(&self) -> String {
         let mut text = String::new();
         for (count, one, many) in [

@@ -1,4 +1,4 @@
-//! One local file to one stored path, with its retries, and the server's hash compared with ours.
+//! Uploads one local file or stdin, with retries, and compares the server's hash with the local one.
 
 use std::io;
 use std::path::Path;
@@ -19,26 +19,26 @@ use tokio::sync::mpsc;
 use super::chunked;
 use super::source::{self, Opened, Source, SourceError, WHOLE_BYTES_MAX};
 
-/// Files from this size on go in chunks, and go on where they were interrupted.
+/// Files of at least this size use a resumable, chunked upload.
 const RESUMABLE_BYTES_MIN: u64 = 64 << 20;
-/// How long a reader is waited for after its connection has failed.
+/// How long to wait for the local reader after the connection has failed.
 const READER_GRACE: Duration = Duration::from_secs(2);
 
-/// Why a file was not stored.
+/// Why an upload failed.
 #[derive(Debug, thiserror::Error)]
 pub enum UploadError {
-    /// The local side.
+    /// The local file could not be read.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The server's side.
+    /// A server or connection error.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The server has other bytes than were sent.
+    /// The server stored different bytes than were sent.
     #[error("was stored with hash {stored}, but the bytes sent have {sent}")]
     Differs {
-        /// Ours.
+        /// The hash computed locally.
         sent: ContentHash,
-        /// The server's.
+        /// The hash reported by the server.
         stored: ContentHash,
     },
 }
@@ -55,29 +55,28 @@ impl From<UploadError> for Stop {
     }
 }
 
-/// Where a file goes, and how it is described.
+/// The destination and options of an upload.
 pub struct Destination<'a> {
-    /// The path.
     pub path: &'a RemotePath,
-    /// Kept with it.
     pub content_type: Option<&'a str>,
-    /// The bytes go behind those that are there.
+    /// Append to the file instead of replacing it.
     pub appends: bool,
-    /// Tells for how long it has been tried.
+    /// Measures how long retries have been running.
     pub clock: &'a SharedClock,
 }
 
-/// What acts once, however often it is sent.
+/// The idempotency state of one write across its retries.
 struct Once {
     key: String,
-    /// When it was sent first.
+    /// Monotonic time of the first attempt.
     since: Duration,
-    /// It may have been appended, and nobody has said so.
+    /// An append may have taken effect without being acknowledged.
     is_unsure: AtomicBool,
 }
 
 impl Once {
-    /// What is said when it is not sent again: whoever repeats the command sends it under another key, and what was appended stands there twice.
+    /// Returns the error to report when giving up. If an append may have taken effect, the user must be
+    /// warned: rerunning the command would use a new key and append twice.
     fn over(&self, error: ApiError) -> ApiError {
         match self.is_unsure.load(Ordering::Relaxed) && error.is_transient() {
             true => ApiError::Unsure { cause: error.to_string() },
@@ -97,8 +96,8 @@ impl Destination<'_> {
             return client.put_once(self.path, &once.key, self.content_type, body).await;
         }
         let sent = client.append_once(self.path, &once.key, body).await;
-        // For so long the server knows that it has appended: a try that begins later appends once more. Half of it, since clocks differ, and the last try
-        // needs its time to get there.
+        // The server remembers the key only for `IDEMPOTENCY_KEPT`, and a later retry would append again.
+        // Stop at half that time, to allow for clock skew and the last attempt's transit.
         let is_late = self.clock.monotonic().saturating_sub(once.since) > IDEMPOTENCY_KEPT / 2;
         sent.map_err(|error| {
             once.is_unsure.fetch_or(is_late || error.may_have_acted(), Ordering::Relaxed);
@@ -106,16 +105,16 @@ impl Destination<'_> {
         })
     }
 
-    /// Of a file that was appended to nobody here knows the whole.
+    /// Compares hashes, except after an append, when the client does not know the entire file.
     fn compare(&self, sent: ContentHash, stored: &Stored) -> Result<(), UploadError> {
         if self.appends { Ok(()) } else { compare(sent, stored) }
     }
 }
 
-/// Stores a local file. Returns its size.
+/// Uploads a local file and returns its size.
 ///
 /// # Errors
-/// After the retries; nothing of the file appears then, or the whole of it.
+/// After a failure, the server has stored either the entire file or nothing.
 pub async fn upload_file(
     client: &Client,
     local: &Path,
@@ -201,7 +200,7 @@ async fn send_stream(
     settle(to, put, read).map(|()| len).inspect_err(|_| moved.take_back())
 }
 
-/// Waits for a reader; one whose connection is gone is told so, and not waited for without end.
+/// Waits for the local reader. If the request failed, stops the reader and waits only briefly.
 async fn join(
     reader: tokio::task::JoinHandle<Result<ContentHash, SourceError>>,
     stop: &AtomicBool,
@@ -218,7 +217,7 @@ async fn join(
     reader.await.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into()))
 }
 
-/// The local cause comes first: a file that changed breaks the connection too.
+/// Combines both results. A local error takes priority, because a changed file also breaks the connection.
 fn settle(
     to: &Destination<'_>,
     put: Result<Stored, ApiError>,
@@ -231,10 +230,10 @@ fn settle(
     }
 }
 
-/// Stores what comes on stdin. Returns its size.
+/// Uploads stdin and returns its size.
 ///
 /// # Errors
-/// Bytes beyond the first MiB can't be sent again: a lost connection is then the end.
+/// Input larger than 1 MiB cannot be resent, so a lost connection is not retried.
 pub async fn upload_stdin(
     client: &Client,
     to: &Destination<'_>,
@@ -264,7 +263,7 @@ pub async fn upload_stdin(
     Ok(sent.load(Ordering::Relaxed))
 }
 
-/// One byte more than fits a whole body, if there is one.
+/// Reads up to `WHOLE_BYTES_MAX + 1` bytes, to find out whether stdin fits in an in-memory body.
 fn read_head() -> io::Result<Bytes> {
     let mut stdin = io::stdin().lock();
     let mut head = BytesMut::new();
@@ -351,7 +350,7 @@ mod tests {
         assert_eq!(log[0].header("idempotency-key"), log[1].header("idempotency-key"));
     }
 
-    /// A clock by which everything takes six minutes.
+    /// A clock that advances six minutes on every reading.
     struct Slow(AtomicU64);
 
     impl Clock for Slow {
@@ -378,7 +377,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_may_have_been_appended_is_not_taken_for_what_never_left() {
-        // The server takes the bytes and dies, and what is in front of it answers from then on.
+        // The server receives the bytes and dies; its proxy answers the retries.
         let away = || Act::Answer(answer("503 Service Unavailable", "", b""));
         let script = || vec![Act::Hang, away(), away(), away(), away(), away()];
         let (small, large) = (b"small".to_vec(), large());
@@ -387,7 +386,7 @@ mod tests {
         for sent in [small, large] {
             assert!(matches!(sent, Err(UploadError::Api(ApiError::Unsure { .. }))), "{sent:?}");
         }
-        // Nobody listens at a port that is taken.
+        // A port that is bound but not listening refuses connections.
         let taken = tokio::net::TcpSocket::new_v4().unwrap();
         taken.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let (client, _) = play(vec![]).await;

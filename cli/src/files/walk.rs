@@ -1,4 +1,4 @@
-//! What is in a local folder, in the words of the store.
+//! Walks a local directory tree and classifies its entries for upload.
 
 use std::fs::{self, FileType, Metadata};
 use std::io;
@@ -9,56 +9,53 @@ use hay_common::limits::PATH_DEPTH_MAX;
 
 use super::local::is_part;
 
-/// Something in a folder.
+/// An entry found by the walk.
 #[derive(Debug)]
 pub enum Found {
     /// A regular file.
     File {
-        /// Where it is.
         local: PathBuf,
-        /// Its path inside the folder, with slashes.
+        /// The slash-separated path relative to the root.
         relative: String,
-        /// Bytes, when it was seen.
+        /// Size in bytes at the time of the walk.
         size: u64,
     },
-    /// A directory that holds nothing that is stored, and would be lost without a word of its own.
+    /// A directory with nothing to upload, which must therefore be created explicitly.
     EmptyDirectory {
-        /// Its path inside the folder; empty for the folder itself.
+        /// The path relative to the root; empty for the root itself.
         relative: String,
     },
     /// A symlink that was not followed.
     Symlink,
     /// A socket, pipe or device.
     Special,
-    /// What a download left that was interrupted.
+    /// A partial file left by an interrupted download.
     Part,
-    /// Something that can't be stored.
+    /// An entry that cannot be uploaded.
     Problem {
-        /// Where it is.
         local: PathBuf,
-        /// Why.
         cause: WalkError,
     },
 }
 
-/// Why something in a folder can't be stored.
+/// Why an entry cannot be uploaded.
 #[derive(Debug, thiserror::Error)]
 pub enum WalkError {
-    /// It can't be looked at.
+    /// The entry cannot be read.
     #[error("can't be read: {0}")]
     Io(#[from] io::Error),
-    /// Stored paths are UTF-8.
+    /// The name is not UTF-8, which stored paths require.
     #[error("its name is not UTF-8, and stored paths are")]
     NotUtf8,
-    /// A followed symlink leads back.
+    /// A followed symlink leads to one of its own ancestors.
     #[error("a symlink leads back to a directory above it; not followed")]
     Cycle,
-    /// Deeper than a stored path may be.
+    /// The entry exceeds the maximum depth of a stored path.
     #[error("is more than {PATH_DEPTH_MAX} directories deep")]
     TooDeep,
 }
 
-/// Looks through `root`, directories before what is behind them in no certain order. `sink` says whether to go on.
+/// Walks `root` depth first, in no particular order within a directory. Stops when `sink` returns `false`.
 /// Blocks.
 pub fn walk(root: &Path, follow: bool, sink: &mut dyn FnMut(Found) -> bool) {
     let mut walk = Walk { follow, above: Vec::new(), sink, open: true };
@@ -67,7 +64,7 @@ pub fn walk(root: &Path, follow: bool, sink: &mut dyn FnMut(Found) -> bool) {
 
 struct Walk<'a> {
     follow: bool,
-    // Device and inode of the directories that we are in: a followed symlink to one of them would never end.
+    // Device and inode of each ancestor directory, to detect symlink cycles.
     above: Vec<(u64, u64)>,
     sink: &'a mut dyn FnMut(Found) -> bool,
     open: bool,
@@ -82,7 +79,7 @@ impl Walk<'_> {
         self.tell(Found::Problem { local: local.to_owned(), cause: cause.into() });
     }
 
-    /// One directory with all below it. The recursion is as deep as a stored path may be.
+    /// Walks one directory. The maximum path depth bounds the recursion.
     fn directory(&mut self, local: &Path, relative: String) {
         if self.above.len() >= PATH_DEPTH_MAX {
             return self.problem(local, WalkError::TooDeep);
@@ -113,7 +110,7 @@ impl Walk<'_> {
         }
     }
 
-    /// One name. Says whether it leaves something stored in its directory.
+    /// Handles one entry. Returns whether uploading it implicitly creates its parent directory.
     fn entry(&mut self, entry: &fs::DirEntry, parent: &str) -> bool {
         let local = entry.path();
         let name = entry.file_name();

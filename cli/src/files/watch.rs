@@ -12,20 +12,20 @@ use hay_http_client::{ApiError, Change, Changes};
 
 use crate::flags::WatchArgs;
 
-/// One request waits so long for a change.
+/// How long one long-poll request waits for a change, in seconds.
 const WAIT_S: u64 = 30;
-/// Between two tries while nobody answers.
+/// Retry interval while the server is unavailable.
 const AGAIN: Duration = Duration::from_millis(500);
-/// Longer than any cursor.
+/// Size limit for the cursor file, larger than any cursor.
 const CURSOR_BYTES_MAX: u64 = 256;
 
-/// Prints changes as they come, until it is stopped.
+/// Prints changes as they occur, until the process is stopped.
 pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, Stop> {
     let prefix = RemotePath::parse(&args.prefix)?;
     let kept = args.resume.as_deref().map(read_cursor).transpose()?.flatten();
     let mut after = args.after.or(kept);
     if after.is_none() {
-        // Without waiting: from here on nothing is missed, whatever becomes of the server.
+        // Get the current cursor without waiting, so that no later change is missed even if the server fails.
         after = Some(page(&context, &prefix, None, 0).await?.next);
         keep(args.resume.as_deref(), after.as_deref())?;
     }
@@ -39,7 +39,7 @@ pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, Stop> {
     }
 }
 
-/// The next page, however long the server is away.
+/// Fetches the next page, retrying transient errors indefinitely.
 async fn page(
     context: &Context,
     prefix: &RemotePath,
@@ -68,7 +68,7 @@ fn tell(context: &Context, error: &ApiError, is_told: &mut bool) {
     }
 }
 
-/// Lines are whole when this comes back: what was read of them may count on that.
+/// Prints and flushes complete lines, so that the cursor can safely be saved afterwards.
 fn print(changes: &[Change], json: bool) -> io::Result<()> {
     let mut lines = Vec::new();
     for change in changes {

@@ -253,7 +253,7 @@ The masters create volumes automatically before they are needed. Use this comman
 affect only new volumes: after raising --replicas or assigning racks and zones, create new volumes and
 seal the old ones. Existing data keeps its replica count.
 
-Either all requested volumes are created or none. Each server has at most 8 writable volumes per class.")]
+Either all requested volumes are created or none. Each server has at most 8 unsealed volumes per class.")]
     Create {
         /// Content size class; by default, create --count volumes of each class
         #[arg(long)]

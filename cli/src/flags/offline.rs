@@ -60,7 +60,7 @@ impl Args for FilerCommand {
             "Back up the metadata of a running cluster to a directory or to volumes; list or release backups",
         );
         let restore =
-            RestoreArgs::augment_args(Command::new("restore")).about("Create a filer directory from a backup");
+            RestoreArgs::augment_args(Command::new("restore")).about("Restore a filer's data from a backup");
         let find = FindBackupArgs::augment_args(Command::new("find-backup"))
             .about("Find and download a backup stored in volumes, without a filer");
         let restored = RestoredArgs::augment_args(Command::new("restored"))

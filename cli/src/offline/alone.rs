@@ -1,4 +1,4 @@
-//! `hay cluster go-on-alone`.
+//! `hay cluster go-on-alone`: forced single-member recovery after a permanent loss of quorum.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -18,7 +18,7 @@ use crate::ask::confirm;
 use crate::flags::AloneArgs;
 use crate::limits::LOST_MEMBER_ASKED;
 
-/// Whose directory it is.
+/// The role that a data directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     Master,
@@ -44,7 +44,7 @@ impl Role {
         Err(Stop::usage(format!("{} {text}", dir.display())))
     }
 
-    /// Where its log is.
+    /// The directory of the role's Raft log.
     fn log(self, dir: &Path) -> std::path::PathBuf {
         match self {
             Self::Master => dir.join("master/log"),
@@ -53,7 +53,7 @@ impl Role {
     }
 }
 
-/// Has the master or filer that is left of several be the only one of its group.
+/// Makes a surviving master or filer the only member of its group.
 pub async fn go_on_alone(
     args: AloneArgs,
     out: Output,
@@ -61,10 +61,10 @@ pub async fn go_on_alone(
 ) -> Result<Exit, Stop> {
     let role = Role::of(&args.dir)?;
     let chain = |error: anyhow::Error| Stop::local(format!("{error:#}"));
-    // Held to the end: nobody starts it meanwhile.
+    // Hold the lock throughout, so that the server cannot be started meanwhile.
     let directory = DataDirectory::open(&RealDisk, &args.dir).map_err(|error| chain(error.into()))?;
     let (dir, disk) = (directory.join(role.name()), RealDisk::shared());
-    // Before anything is opened: that may write, as a start does.
+    // Read the time first, because opening the log may write to it.
     let written_ms = last_written_ms(&role.log(&args.dir));
     let go = async |is_meant: bool| match role {
         Role::Master => {
@@ -121,7 +121,8 @@ pub async fn go_on_alone(
     Ok(Exit::Ok)
 }
 
-/// Where something answers of what is said to be lost. Silence proves nothing, an answer does.
+/// Returns the addresses of supposedly lost members that accept connections. Silence does not prove a loss,
+/// but a response disproves it.
 async fn answering(others: &[(MemberId, String)]) -> Vec<String> {
     let ask = async |address: &String| {
         let connected = tokio::time::timeout(LOST_MEMBER_ASKED, TcpStream::connect(address)).await;
@@ -140,7 +141,7 @@ fn not_lost(role: Role, answering: &[String]) -> String {
     )
 }
 
-/// When anything was last written to the log, in ms since 1970, as far as its files say.
+/// The latest modification time of the log's files, in milliseconds since the Unix epoch.
 fn last_written_ms(log: &Path) -> Option<u64> {
     let files = std::fs::read_dir(log).ok()?.filter_map(Result::ok);
     let times =

@@ -16,7 +16,8 @@ use serde_json::json;
 
 use crate::flags::{ConvertArgs, Origin};
 
-/// What was done: from where, to where, how to start the filer now, and what both hold if there was anything to do.
+/// The result of a conversion: both engines, the filer's new flags, and a summary of the rows (`None` if
+/// there was nothing to convert).
 struct Done {
     from: &'static str,
     to: &'static str,
@@ -24,11 +25,11 @@ struct Done {
     content: Option<Content>,
 }
 
-/// Brings the metadata of a filer that does not run into another engine.
+/// Converts a stopped filer's metadata to another engine.
 pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, Stop> {
     let to = args.to.in_files().map(|engine| engine.laid_out(args.layout)).transpose();
     let to = to.map_err(|error| Stop::usage(error.to_string()))?;
-    // What `--dir` of a server or a filer names has the metadata in a folder of its own.
+    // A server's or filer's `--dir` keeps the metadata in the `filer` subdirectory.
     let inner = args.dir.join("filer");
     let dir = if inner.is_dir() { inner } else { args.dir.clone() };
     let bar = ProgressBar::new_spinner();

@@ -1,7 +1,8 @@
-//! `hay filer find-backup`: brings a backup out of the volumes when no filer is left that knows where it stands.
+//! `hay filer find-backup`: retrieves a backup from the volumes when no filer is left to locate it.
 //!
-//! The names of its needles say what they are (`hay_common::backup`), so the names in all volumes are looked through. Each server is asked for
-//! itself: one copy of a volume may have lost what another still has.
+//! Backup parts are recognisable by their needle keys (`hay_common::backup`), so the command scans the keys
+//! of the volumes. It scans each replica separately, because one may have lost needles that another still
+//! has.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -38,10 +39,10 @@ use super::{MANIFEST, Manifest, ROWS, sum};
 use crate::flags::FindBackupArgs;
 use crate::limits::BACKUP_LOOKS_MAX;
 
-/// Parts that are read at once.
+/// Number of parts read concurrently.
 const READS_AT_ONCE: usize = 4;
 
-/// One needle on one server.
+/// The location of a needle on one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Place {
     address: String,
@@ -50,15 +51,15 @@ struct Place {
     length: u32,
 }
 
-/// Where each part was found. Some may be contents whose names look like a part's.
+/// The locations of each part. Some may be ordinary contents whose keys happen to match.
 type Parts = BTreeMap<BackupPart, Vec<Place>>;
 
-/// A backup of which at least the first part is there.
+/// A backup whose manifest (part 0) was found.
 #[derive(Debug, Clone)]
 struct Found {
     part: BackupPart,
     manifest: Manifest,
-    /// Parts that were not found.
+    /// Number of parts that were not found.
     missing: u64,
 }
 
@@ -66,7 +67,7 @@ fn local(error: impl Into<anyhow::Error>) -> Stop {
     Stop::local(format!("{:#}", error.into()))
 }
 
-/// What opens the parts of a backup; `None`: they are not encrypted.
+/// Returns the decryptor for a backup's parts, or `None` if they are not encrypted.
 fn opener(args: &FindBackupArgs, manifest: &Manifest) -> Result<Option<BackupOpener>, Stop> {
     let Some(master) = &manifest.master_key else { return Ok(None) };
     let keys = args.master_key.keys().map_err(|error| Stop::usage(format!("{error:#}")))?;
@@ -80,7 +81,7 @@ fn opener(args: &FindBackupArgs, manifest: &Manifest) -> Result<Option<BackupOpe
     Ok(Some(BackupOpener::new(keys, SystemClock::shared())))
 }
 
-/// Looks for backups in the volumes, and brings one into a directory.
+/// Scans the volumes for backups, and lists them or downloads one.
 pub async fn find_backup(args: FindBackupArgs, out: Output, random: SharedRandom) -> Result<Exit, Stop> {
     match &args.dir {
         Some(dir) => {
@@ -93,7 +94,7 @@ pub async fn find_backup(args: FindBackupArgs, out: Output, random: SharedRandom
     }
 }
 
-/// As a filer would reach the volume servers.
+/// Connects to the masters and volume servers with a filer's credentials.
 fn of_cluster(args: &FindBackupArgs, random: &SharedRandom) -> Result<ReplicaReader, Stop> {
     let path = args.cluster_key.as_deref().ok_or_else(|| Stop::usage("--masters goes with --cluster-key"))?;
     let key = ClusterKey::load(&RealDisk, path).map_err(local)?;
@@ -129,7 +130,7 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
     is_surely_newest(args.backup.as_deref(), unseen.len(), untold)?;
     let chosen = choose(&found, args.backup.as_deref())?;
     let from = Source { reader, parts: &parts, opener: opener(args, &chosen.manifest)? };
-    // What is in the directory is not encrypted.
+    // The downloaded backup is not encrypted.
     let manifest = Manifest { master_key: None, ..chosen.manifest.clone() };
     fetch(&from, chosen.part, &manifest, to, out).await?;
     if out.json() {
@@ -146,7 +147,7 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
     Ok(Exit::Ok)
 }
 
-/// All parts in some volumes, and the volumes that no server has shown.
+/// Scans `volumes`. Returns the parts found, and the volumes that could not be scanned with the reasons.
 async fn look_through(
     reader: &ReplicaReader,
     volumes: &[VolumeInfo],
@@ -169,16 +170,16 @@ async fn look_through(
     (parts, unseen)
 }
 
-/// The parts in one volume, from every server that shows it; why none does.
+/// Scans all live replicas of one volume. Fails with a reason if no complete replica could be scanned.
 async fn look(reader: &ReplicaReader, volume: &VolumeInfo) -> Result<Vec<(BackupPart, Place)>, String> {
     let has_living = volume.members.iter().any(|member| member.alive);
-    // Masters that have just started have heard of nobody yet.
+    // Newly started masters consider no server alive yet, so try all in that case.
     let asked = volume.members.iter().filter(|member| member.alive || !has_living);
     let (mut found, mut is_seen, mut why) = (Vec::new(), false, "no server has it".to_owned());
     for member in asked {
         match parts_at(reader, &member.address, volume.id).await {
             Ok(parts) => {
-                // One that is being filled has a part of them.
+                // A replica that is still being filled has only some of the needles.
                 is_seen |= !member.filling;
                 found.extend(parts);
             }
@@ -208,7 +209,7 @@ async fn parts_at(
     }
 }
 
-/// Where the parts of backups are read, and what opens them.
+/// Reads and decrypts the parts of a backup.
 struct Source<'s> {
     reader: &'s ReplicaReader,
     parts: &'s Parts,
@@ -216,7 +217,7 @@ struct Source<'s> {
 }
 
 impl Source<'_> {
-    /// A part from whichever server gives it.
+    /// Reads a part from the first replica that returns it.
     async fn read(&self, part: BackupPart) -> Result<Bytes, Stop> {
         let mut why = "it is nowhere".to_owned();
         for place in self.parts.get(&part).map_or(&[][..], Vec::as_slice) {
@@ -242,10 +243,10 @@ impl Source<'_> {
     }
 }
 
-/// The backups that the parts are of, the newest first, and how many can't be told.
+/// Returns the backups that the parts belong to, newest first, and the number of unreadable manifests.
 async fn backups(reader: &ReplicaReader, parts: &Parts, out: Output) -> (Vec<Found>, usize) {
     let (mut found, mut untold) = (Vec::new(), 0);
-    // The first one of each is never encrypted.
+    // Manifests are never encrypted.
     let from = Source { reader, parts, opener: None };
     for part in parts.keys().filter(|part| part.number == 0) {
         match from.read(*part).await {
@@ -260,7 +261,7 @@ async fn backups(reader: &ReplicaReader, parts: &Parts, out: Output) -> (Vec<Fou
     (found, untold)
 }
 
-/// Refuses to call one the newest while a newer one may be out of reach. One that is named is taken.
+/// Fails if a newer backup might be unreachable, unless the user named a specific one.
 fn is_surely_newest(wanted: Option<&str>, unseen: usize, untold: usize) -> Result<(), Stop> {
     if wanted.is_some() || unseen + untold == 0 {
         return Ok(());
@@ -273,7 +274,7 @@ fn is_surely_newest(wanted: Option<&str>, unseen: usize, untold: usize) -> Resul
     Err(Stop { exit: Exit::NotFound, code: "not_found".into(), message })
 }
 
-/// The backup that its first part describes. `None`: it is a content, whose name looks like a part's.
+/// Parses a backup's manifest. Returns `None` for an ordinary content whose key happens to match.
 fn described(part: BackupPart, data: &[u8], parts: &Parts) -> Option<Found> {
     let manifest: Manifest = serde_json::from_slice(data).ok()?;
     let id: BackupId = manifest.id.parse().ok()?;
@@ -283,7 +284,8 @@ fn described(part: BackupPart, data: &[u8], parts: &Parts) -> Option<Found> {
     (BackupPart::new(id, 0) == part).then_some(Found { part, manifest, missing })
 }
 
-/// The one that is wanted, or the newest. An older one in its place nobody takes unasked: a server may only be away.
+/// Chooses the requested backup, or else the newest. Never falls back to an older one, because the missing
+/// parts may be on a server that is only temporarily down.
 fn choose<'f>(found: &'f [Found], wanted: Option<&str>) -> Result<&'f Found, Stop> {
     let not_found = |message: String| Stop { exit: Exit::NotFound, code: "not_found".into(), message };
     let chosen = match wanted {
@@ -329,7 +331,7 @@ fn show(found: &[Found], unseen: &[(VolumeId, String)], out: Output) -> Result<E
     Ok(Exit::Ok)
 }
 
-/// Brings a backup into the new directory `to`, as `hay filer backup --to` does.
+/// Downloads a backup into the new directory `to`, in the layout of `hay filer backup --to`.
 async fn fetch(
     from: &Source<'_>,
     first: BackupPart,
@@ -342,7 +344,7 @@ async fn fetch(
         move |error: std::io::Error| Stop::local(format!("{path}: {error}"))
     };
     if from.opener.is_some() {
-        // Where it takes another key nothing is begun.
+        // Detect a wrong master key before creating anything.
         from.read(BackupPart { number: 1, ..first }).await?;
     }
     std::fs::DirBuilder::new().mode(0o700).create(to).map_err(told(to))?;
@@ -364,7 +366,7 @@ async fn fetch(
     if hex::encode(sum(&path)?) != manifest.sha256 {
         return Err(Stop::local(format!("{} has another SHA-256 than the backup had", path.display())));
     }
-    // Last of all: without it this is no backup.
+    // The manifest is written last and marks the backup as complete.
     let path = to.join(MANIFEST);
     let manifest = serde_json::to_vec_pretty(manifest).map_err(std::io::Error::from)?;
     atomic_publish(&RealDisk, &path, &[&manifest[..], b"\n"].concat()).map_err(told(&path))
@@ -391,7 +393,7 @@ mod tests {
     const OLD: &str = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
     const NEW: &str = "1b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
 
-    /// Backups of which these parts are there.
+    /// Two backups, of which only these parts exist.
     fn found(parts: &[(&str, u32)]) -> Vec<Found> {
         let part = |(id, number): &(&str, u32)| (BackupPart::new(id.parse().unwrap(), *number), Vec::new());
         let parts: Parts = parts.iter().map(part).collect();

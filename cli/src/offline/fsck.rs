@@ -11,7 +11,7 @@ use super::blind;
 use crate::ask::is_confirmed;
 use crate::flags::FsckArgs;
 
-/// Checks the directory of a volume server that does not run, and repairs it if that is asked for.
+/// Checks a stopped volume server's directory and, with `--repair`, repairs it.
 pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {
     let dir = args.dir.as_deref().ok_or_else(|| Stop::usage("name a directory, or say --cluster"))?;
     let unseen = |error| blind(dir, format!("{:#}", anyhow::Error::new(error)));
@@ -34,7 +34,7 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, S
     Ok(if left == 0 { Exit::Ok } else { Exit::Failed })
 }
 
-/// What was there and is lost would never be missed again: people decide.
+/// Asks before rebuilding the inventory, because volumes that are already lost would then go undetected.
 fn wants_inventory(report: &Report, yes: bool) -> Result<bool, Stop> {
     let is_lost = report.all().any(|finding| finding.cure == Some(Cure::Inventory));
     if !is_lost || yes {
@@ -96,7 +96,7 @@ fn line(finding: &Finding, does: &str) -> String {
     shown_lines(&format!("  {kind:<6} {}{at}: {}{}", finding.file, finding.what, cure.unwrap_or_default()))
 }
 
-/// File names and reasons may hold anything.
+/// Escapes control characters in each line, since file names and reasons may contain them.
 fn shown_lines(text: &str) -> String {
     text.split('\n').map(shown).collect::<Vec<_>>().join("\n")
 }

@@ -17,7 +17,7 @@ use super::source::{Kind, RecordFile, Source};
 use super::{blind, records};
 use crate::flags::InspectArgs;
 
-/// Shows what a file of a volume server holds.
+/// Prints the contents of one of a volume server's files.
 pub fn inspect(args: &InspectArgs, out: Output) -> Result<Exit, Stop> {
     let path = &args.file;
     match (Source::open(path)?, args.needle) {
@@ -32,7 +32,7 @@ pub fn inspect(args: &InspectArgs, out: Output) -> Result<Exit, Stop> {
     }
 }
 
-/// What a file of records holds.
+/// Summary of a record file.
 #[derive(Serialize)]
 struct Summary {
     kind: Kind,
@@ -40,24 +40,24 @@ struct Summary {
     incarnation: Incarnation,
     cluster: Option<ClusterId>,
     class: Option<SizeClass>,
-    /// In which it was made.
+    /// The epoch in which the volume was created.
     epoch: Option<Epoch>,
-    /// And when, in milliseconds since 1970.
+    /// Creation time, in milliseconds since the Unix epoch.
     made_ms: Option<u64>,
-    /// Why the superblock can't be read.
+    /// Why the superblock is unreadable, if it is.
     superblock: Option<String>,
-    /// Where the next record belongs.
+    /// Offset after the last valid record.
     end: u64,
-    /// Bytes behind that: zeros, or what is torn.
+    /// Number of bytes after `end`: zeros or a torn tail.
     behind: u64,
-    /// Needles that are there and not deleted.
+    /// Number of live needles.
     needles: usize,
     garbage_bytes: u64,
     records: Tally,
     damaged_places: u64,
-    /// The first of them.
+    /// The first corrupt ranges.
     damaged: Vec<Damaged>,
-    /// Where the last write is torn.
+    /// Offset of the torn tail, if any.
     torn: Option<u64>,
 }
 
@@ -239,7 +239,7 @@ fn show_state(state: &State, out: Output) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-/// Its own sums are compared; whether it is right only its volume can say: `hay fsck`.
+/// Verifies only the checkpoint's own checksums. `hay fsck` compares it with its volume.
 fn show_checkpoint(path: &Path, file: &dyn DiskFile, out: Output) -> Result<Exit, Stop> {
     let read = |at: u64, len: usize| {
         let mut bytes = vec![0; len];

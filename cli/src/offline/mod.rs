@@ -1,4 +1,4 @@
-//! The commands that look at a server's files without a server.
+//! The commands that work without a gateway, directly on a server's files, database or volumes.
 
 mod alone;
 mod convert;
@@ -34,7 +34,7 @@ fn failed(error: impl Into<anyhow::Error>) -> Stop {
     Stop::local(format!("{:#}", error.into()))
 }
 
-/// Where the metadata's database is, and whose it has to be.
+/// Returns the PostgreSQL address and the id of the cluster that the database must belong to.
 fn database(args: &DatabaseArgs) -> Result<(PostgresAddress, ClusterId), Stop> {
     let database = args.postgres.address(args.insecure_no_tls).map_err(failed)?;
     let path = &args.cluster_key;
@@ -43,7 +43,7 @@ fn database(args: &DatabaseArgs) -> Result<(PostgresAddress, ClusterId), Stop> {
     Ok((database, key.cluster()))
 }
 
-/// It could not be looked at: something else than damage that was found.
+/// The error for a file that could not be examined, as opposed to one found to be corrupt.
 fn blind(path: &Path, why: impl std::fmt::Display) -> Stop {
     Stop { exit: Exit::Usage, code: "unreadable".into(), message: format!("{}: {why}", path.display()) }
 }

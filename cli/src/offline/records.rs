@@ -14,14 +14,14 @@ use super::blind;
 use super::source::RecordFile;
 use crate::flags::{InspectArgs, NeedleName};
 
-/// What a page shows.
+/// One line of a record listing.
 enum Row {
     Record(Seen),
-    /// From there to there no record can be read.
+    /// A byte range in which no record can be read.
     Gap(u64, u64),
 }
 
-/// One page of records, and what lies between them that is none.
+/// Lists one page of records, including unreadable gaps between them.
 pub fn list(file: &RecordFile, args: &InspectArgs, out: Output) -> Result<Exit, Stop> {
     let from = args.from.max(file.first).next_multiple_of(ALIGN_BYTES as u64);
     let mut at = from;
@@ -116,7 +116,7 @@ fn json(record: &Seen) -> Value {
     }
 }
 
-/// All records of that name, tombstones too. Several needles of one key are ordinary.
+/// Finds all needles and tombstones that match `name`. Several needles may share a key.
 pub fn find(file: &RecordFile, args: &InspectArgs, name: NeedleName, out: Output) -> Result<Exit, Stop> {
     let progress = Progress::new("looking");
     progress.expect(file.end().map_err(|error| blind(&args.file, error))?.saturating_sub(file.first));
@@ -156,14 +156,14 @@ pub fn find(file: &RecordFile, args: &InspectArgs, name: NeedleName, out: Output
     }
 }
 
-/// Writes the data of the needle that was meant; gives their bytes.
+/// Writes the selected needle's data to `target` and returns its length.
 fn extract(file: &RecordFile, args: &InspectArgs, found: &[Seen], target: &Path) -> Result<usize, Stop> {
     let needles = found.iter().filter_map(|record| match record.header {
         Header::Needle(needle) => Some((record, needle)),
         _ => None,
     });
     let mut needles: Vec<_> = needles.collect();
-    // One that a crash has left twice is the same needle.
+    // A crash can leave duplicates with the same cookie, which count as one needle.
     if needles.iter().any(|(_, needle)| needles.iter().any(|(_, other)| needle.cookie != other.cookie)) {
         return Err(Stop::usage("several needles have that key: name one as KEY/COOKIE"));
     }

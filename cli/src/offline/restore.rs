@@ -1,8 +1,8 @@
-//! `hay filer restore`, and what a backup's directory holds.
+//! `hay filer restore`, and the layout of a backup directory.
 //!
 //! ```text
-//! DIR/rows          all rows of the metadata at one moment
-//! DIR/backup.json   what they are, and their SHA-256; written last: without it there is no backup
+//! DIR/rows          a consistent snapshot of all metadata rows
+//! DIR/backup.json   the manifest, with their SHA-256; written last, it marks the backup as complete
 //! ```
 
 use std::fs::File;
@@ -24,36 +24,36 @@ use sha2::{Digest, Sha256};
 
 use crate::flags::RestoreArgs;
 
-/// The file of rows.
+/// Name of the file with the rows.
 pub const ROWS: &str = "rows";
-/// What says what they are.
+/// Name of the manifest file.
 pub const MANIFEST: &str = "backup.json";
-/// The format of a backup's directory.
+/// Format version of a backup directory.
 const FORMAT: u32 = 1;
 
-/// What a backup is.
+/// Describes a backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Of its directory: 1.
+    /// Format version of the directory, currently 1.
     pub format: u32,
-    /// Its name in the metadata.
+    /// The backup's id.
     pub id: String,
-    /// Of which cluster.
+    /// The cluster's id.
     pub cluster: String,
-    /// When it was begun.
+    /// When the backup was started.
     pub taken: String,
-    /// Until when the contents that it refers to are kept, unless it was released before. Not known of one that does not say it.
+    /// When the protection of its contents expires, unless it is released earlier. `None` if unknown.
     pub kept_until: Option<String>,
-    /// Bytes of its rows.
+    /// Size of the rows file.
     pub bytes: u64,
-    /// Their SHA-256.
+    /// SHA-256 of the rows file.
     pub sha256: String,
-    /// The master key that opens them, where they stand encrypted in the volumes. In a directory they never are.
+    /// Name of the master key, for an encrypted backup in volumes. Backup directories are never encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_key: Option<String>,
 }
 
-/// SHA-256 of a file as it is on the disk.
+/// Computes a file's SHA-256.
 pub fn sum(path: &Path) -> Result<[u8; 32], Stop> {
     let told = |error: std::io::Error| Stop::local(format!("{}: {error}", path.display()));
     let mut file = BufReader::with_capacity(1 << 20, File::open(path).map_err(told)?);
@@ -87,7 +87,7 @@ fn read(from: &Path) -> Result<(Manifest, BackupId, ClusterId), Stop> {
     Ok((manifest, id, cluster))
 }
 
-/// Why some of the contents that a backup refers to may be gone by now, if they may.
+/// Returns why the backup's contents may have been garbage collected, or `None` if they are still protected.
 fn doubt(manifest: &Manifest, now_ms: u64) -> Option<String> {
     let Some(text) = &manifest.kept_until else {
         return Some("nothing says until when the contents that the backup refers to are kept".to_owned());
@@ -98,7 +98,7 @@ fn doubt(manifest: &Manifest, now_ms: u64) -> Option<String> {
     (!is_kept).then(|| format!("the contents that the backup refers to were kept until {text}"))
 }
 
-/// Makes a filer's directory of a backup.
+/// Creates a filer directory from a backup.
 pub fn restore(
     args: &RestoreArgs,
     out: Output,
@@ -121,7 +121,7 @@ pub fn restore(
     let mode = mode.map_err(|error| Stop::usage(error.to_string()))?;
     let chain = |error: anyhow::Error| Stop::local(format!("{error:#}"));
     let directory = DataDirectory::open(&RealDisk, &args.dir).map_err(|error| chain(error.into()))?;
-    // That of a whole server has its key.
+    // A standalone server's directory contains its cluster key.
     let key =
         ClusterKey::load(&RealDisk, &directory.join("cluster.key")).map_err(|error| chain(error.into()))?;
     if let Some(other) = key.map(|key| key.cluster()).filter(|other| *other != cluster) {
@@ -200,7 +200,7 @@ mod tests {
             let refused = restored(&args, kept_until);
             assert!(refused.contains(flag) && !args.dir.exists(), "{refused}");
         }
-        // Further than that it gets with the flag, or in time: what is there are no rows.
+        // With the flag or an unexpired backup, the restore passes this check and fails on the invalid rows.
         assert!(!restored(&args, Some(show_time(NOW_MS + 1_000))).contains(flag));
         args.even_if_contents_may_be_gone = true;
         assert!(!restored(&args, Some(show_time(NOW_MS))).contains(flag));

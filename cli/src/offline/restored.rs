@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{database, failed};
 use crate::flags::RestoredArgs;
 
-/// Says in the database of filers that it came back from a dump.
+/// Records in the filers' PostgreSQL database that it was restored from a dump.
 pub fn restored(
     args: &RestoredArgs,
     out: Output,

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{database, failed};
 use crate::flags::{SharedContentArgs, SharedContentStep as Step};
 
-/// Takes a step towards the index of contents that tenants have in common, or looks at it.
+/// Runs one step of building the shared-content index, or queries it.
 pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Stop> {
     let (database, cluster) = database(&args.database)?;
     let runtime = tokio::runtime::Runtime::new().map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Which kind of file it is, and by what its records are read.
+//! Identifies the type of a volume server's file and finds the checksum seeds for its records.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,55 +13,53 @@ use serde::Serialize;
 
 use super::blind;
 
-/// A file that was given.
+/// A file opened for inspection.
 pub enum Source {
-    /// Of records.
+    /// A volume, tombstone journal or torn tail.
     Records(RecordFile),
-    /// A state.
+    /// A volume's state file.
     State(State),
-    /// An index as of some length.
+    /// A checkpoint of a volume's needle index.
     Checkpoint(Arc<dyn DiskFile>),
 }
 
-/// What the records of a file are.
+/// The type of a record file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     /// A volume's data.
     Volume,
-    /// What was deleted of a sealed one.
+    /// The journal of deletions from a sealed volume.
     Tombstones,
-    /// What recovery has cut off.
+    /// A torn tail that recovery quarantined.
     Torn,
 }
 
 /// A file of records.
 pub struct RecordFile {
-    /// What it is.
     pub kind: Kind,
-    /// Which volume's.
     pub volume: VolumeId,
-    /// Which writing of it.
+    /// Distinguishes successive rewrites of the volume.
     pub incarnation: Incarnation,
-    /// What stands at the beginning of a volume, or why that can't be read.
+    /// For a volume, its superblock or the error from decoding it.
     pub superblock: Option<Result<Superblock, SuperblockError>>,
-    /// Where the first record begins. Offsets are those of the volume.
+    /// Volume offset of the first record.
     pub first: u64,
-    /// Where the file's first byte stood.
+    /// Volume offset of the file's first byte.
     base: u64,
     synced: u64,
     seeds: Seeds,
     file: Arc<dyn DiskFile>,
 }
 
-/// Volume and writing of it.
+/// A volume's id and incarnation.
 type Ids = (VolumeId, Incarnation);
 
 impl Source {
-    /// Looks at the beginning of a file, and at the files beside it where it does not say itself whose it is.
+    /// Identifies a file from its header, consulting the volume's other files if it has no id of its own.
     ///
     /// # Errors
-    /// Files that are none of a volume's, or of another version.
+    /// Fails if the file does not belong to a volume or has an unsupported version.
     pub fn open(path: &Path) -> Result<Self, Stop> {
         let (file, start) = open(path).map_err(|error| blind(path, error))?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -81,7 +79,7 @@ impl Source {
             return Ok(Self::Records(RecordFile { seeds: records.seeds.of_journal(), ..records }));
         }
         if let Some((stem, offset)) = name.split_once(".torn-") {
-            // A second tail of one offset has a number behind it.
+            // A second tail at the same offset has a numeric suffix.
             let offset = offset.split('-').next().and_then(|offset| offset.parse().ok());
             let base = offset.ok_or_else(|| blind(path, "its name does not say where it was cut off"))?;
             let records = RecordFile::new(Kind::Torn, beside(stem)?, file);
@@ -94,7 +92,7 @@ impl Source {
                 file,
                 Ok(block),
             ))),
-            // The state file says what the records are read by.
+            // Without a superblock, the state file provides the ids that seed the checksums.
             Err(error @ (SuperblockError::NotAVolume | SuperblockError::Damaged))
                 if name.ends_with(".vol") =>
             {
@@ -124,15 +122,12 @@ impl RecordFile {
         Self { superblock: Some(superblock), first, synced, ..Self::new(Kind::Volume, ids, file) }
     }
 
-    /// For a pass over them.
+    /// Returns a scanner for the records.
     pub fn records(&self) -> Records<'_> {
         Records { file: self.file.as_ref(), seeds: self.seeds, base: self.base, synced: self.synced }
     }
 
-    /// Reads from an offset of the volume; fewer bytes where the file ends.
-    ///
-    /// # Errors
-    /// I/O.
+    /// Reads up to `len` bytes at a volume offset, stopping at the end of the file.
     pub fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let at = offset - self.base;
         let mut bytes = vec![0; len.min(self.file.len()?.saturating_sub(at) as usize)];
@@ -140,16 +135,13 @@ impl RecordFile {
         Ok(bytes)
     }
 
-    /// Where the file ends, by offsets of the volume.
-    ///
-    /// # Errors
-    /// I/O.
+    /// The volume offset at which the file ends.
     pub fn end(&self) -> io::Result<u64> {
         Ok(self.base + self.file.len()?)
     }
 }
 
-/// A file, and as much of it as a superblock or a state has.
+/// Opens a file and reads enough of it to hold a superblock or state.
 fn open(path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
     let file = RealDisk.open(path, OpenMode::Read)?;
     let mut start = vec![0; (SUPERBLOCK_BYTES as u64).min(file.len()?) as usize];
@@ -157,7 +149,8 @@ fn open(path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
     Ok((file, start))
 }
 
-/// `stem` with one more ending: it has a dot of its own where a copy is being written anew.
+/// Appends `ending` to `stem`. Unlike `with_extension`, this keeps the dot in the stem of a rewrite in
+/// progress.
 fn with_ending(stem: &Path, ending: &str) -> PathBuf {
     let mut name = stem.as_os_str().to_owned();
     name.push(ending);
@@ -178,7 +171,8 @@ fn ids_beside(stem: &Path) -> Option<Ids> {
     block.map(|block| (block.volume, block.incarnation)).or_else(|| state_ids(stem))
 }
 
-/// What the files beside a volume know to have been on disk of it: damage below is no torn write.
+/// The length known to be synced, according to the state and checkpoint files. Damage below it cannot be a
+/// torn write.
 fn synced(stem: &Path, (volume, incarnation): Ids) -> u64 {
     let sealed = state(stem).filter(|state| state.incarnation == incarnation).and_then(|state| state.sealed);
     let checkpoint =

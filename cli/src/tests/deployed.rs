@@ -1,4 +1,4 @@
-//! What stands in `deploy/` can be started as it stands.
+//! Checks that the configuration files and commands in `deploy/` parse unmodified.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,12 @@
-//! Whole stores that released versions have written: every later one opens them, reads all that is in them, and goes on.
+//! Compatibility tests: every version must open, read and continue to use the stores that earlier releases
+//! wrote.
 //!
-//! `tests/fixtures/README.md` says how a new one is made, and that those that are there stay as they are. In each stand
+//! `tests/fixtures/README.md` explains how to add a fixture; existing ones never change. Each contains:
 //!
 //! ```text
-//! data/        the directory of a server that was killed: snapshots of its master and its filer, and their logs from there on
-//! backup/      a backup of its metadata from before the last changes
-//! told.json    what was asked of it, and what it had answered
+//! data/        the directory of a killed server: master and filer snapshots, and the logs after them
+//! backup/      a metadata backup from before the last changes
+//! told.json    the requests made to the store, and its responses
 //! ```
 
 use std::collections::BTreeMap;
@@ -27,13 +28,13 @@ use super::in_process::{InProcess, typed};
 use crate::flags::{BackupArgs, RestoreArgs};
 use crate::{admin, offline};
 
-/// When the stores were made, for themselves: nothing in them is over while a test looks.
+/// The simulated creation time of the stores, fixed so that nothing in them expires with real time.
 const MADE_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
 const NEWEST: &str = "stores-2";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
-/// What the stores' secrets are wrapped with.
+/// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
 const MIB: usize = 1 << 20;
 
@@ -41,7 +42,7 @@ fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures")
 }
 
-/// A clock that goes on from a moment of its own.
+/// A running clock that starts at a given wall time.
 struct ClockFrom(u64, SharedClock);
 
 impl ClockFrom {
@@ -60,20 +61,21 @@ impl Clock for ClockFrom {
     }
 }
 
-/// What has to be known of a store that was made, beside what is in it.
+/// The contents of `told.json`: what a test needs to know about a fixture.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Told {
-    /// Bearer tokens by who has them; the administrator's stands in the store.
+    /// Bearer tokens by holder. The administrator's is in the store itself.
     tokens: BTreeMap<String, String>,
-    /// Names that the store has drawn, for those who go on with something.
+    /// Ids that the store generated, needed to continue uploads and revoke shares.
     names: BTreeMap<String, String>,
-    /// "WHO ROUTE" and the answer to GET.
+    /// GET responses, keyed by "WHO ROUTE".
     answers: BTreeMap<String, Value>,
-    /// "WHO ROUTE" of a file, the status and the SHA-256 of its bytes, or of the last MiB where there are many.
+    /// For each file's "WHO ROUTE", the status and the SHA-256 of its bytes (only the last MiB of a large
+    /// file).
     contents: BTreeMap<String, (u16, String)>,
 }
 
-/// A running store, and those who use it.
+/// A running store and its clients.
 struct Store {
     server: InProcess,
     http: reqwest::Client,
@@ -107,7 +109,7 @@ impl Store {
         Self { server, http: reqwest::Client::builder().no_proxy().build().unwrap(), told }
     }
 
-    /// `call`: a method and what follows `/api/`.
+    /// Sends a request as `who`. `call` is a method and a route below `/api/`.
     async fn send(&self, who: &str, call: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Answer {
         let (method, route) = call.split_once(' ').unwrap();
         let target = self.server.client.target();
@@ -125,10 +127,10 @@ impl Store {
         Answer { status, headers, body: answer.bytes().await.unwrap().into() }
     }
 
-    /// A change that is made.
+    /// Sends a write request and asserts that it succeeds.
     async fn does(&self, who: &str, call: &str, body: impl Into<Vec<u8>>) -> Value {
         let body = body.into();
-        // The same change has the same key: so it shows whether the store remembers what it has answered.
+        // Derive the idempotency key from the request, so that repeating it tests the stored replies.
         let key = Sha256::new().chain_update(who).chain_update(call).chain_update(&body).finalize();
         let answer = self.send(who, call, &[("idempotency-key", &hex::encode(key))], body).await;
         assert!((200..300).contains(&answer.status), "{who} {call}: {} {}", answer.status, answer.text());
@@ -139,12 +141,12 @@ impl Store {
         let answer = self.send(who, &format!("GET {route}"), &[], Vec::new()).await;
         assert_eq!(answer.status, 200, "{who} {route}: {}", answer.text());
         let mut answer: Value = serde_json::from_slice(&answer.body).unwrap();
-        // Where the audit log ends is another matter whenever somebody was there.
+        // The audit chain heads change whenever the store is used.
         answer.as_object_mut().unwrap().remove("chains");
         answer
     }
 
-    /// The status and the SHA-256 of a file's bytes, or of the last MiB where there are many.
+    /// Returns the status and the SHA-256 of a file's bytes (only the last MiB of a large file).
     async fn content(&self, who: &str, route: &str) -> (u16, String) {
         let head = self.send(who, &format!("HEAD {route}"), &[], Vec::new()).await;
         let size = head.header("content-length").map_or(0, |size| size.parse().unwrap());
@@ -152,12 +154,12 @@ impl Store {
         let headers = [("range", last.as_str())];
         let headers = if size > 32 * MIB { &headers[..] } else { &[] };
         let answer = self.send(who, &format!("GET {route}"), headers, Vec::new()).await;
-        // What an error says is for people.
+        // Error messages are allowed to change.
         let bytes = if answer.status < 300 { &answer.body[..] } else { b"" };
         (answer.status, hex::encode(Sha256::digest(bytes)))
     }
 
-    /// Asks for all that is to be the same in later versions.
+    /// Records the responses that later versions must reproduce.
     async fn remember(&mut self) {
         for (who, tree) in TREES {
             let route = format!("nfs/list/{tree}?recursive=true");
@@ -180,7 +182,7 @@ impl Store {
         }
     }
 
-    /// Everything is answered as it was when the store was made.
+    /// Asserts that all responses match the recorded ones.
     async fn is_as_it_was(&self) {
         for (call, then) in &self.told.answers {
             let (who, route) = call.split_once(' ').unwrap();
@@ -198,10 +200,10 @@ impl Store {
     }
 }
 
-/// Who lists what, with all that is below.
+/// The callers and the directories that they list recursively.
 const TREES: &[(&str, &str)] = &[("acme", ""), ("acme", "shared/lab/"), ("globex", ""), ("ann", "archive/")];
 
-/// "WHO ROUTE" of what is asked beside lists and files.
+/// The other requests to record, as "WHO ROUTE".
 const ASKED: &[&str] = &[
     "admin nfs/tenants",
     "admin nfs/keys?tenant=acme",
@@ -223,7 +225,7 @@ const ASKED: &[&str] = &[
     "ann nfs/whoami",
 ];
 
-/// Whether all that was said then is said now. Later versions may say more.
+/// Whether `now` contains everything in `then`. Later versions may add fields.
 fn is_kept(then: &Value, now: &Value) -> bool {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
@@ -236,7 +238,7 @@ fn is_kept(then: &Value, now: &Value) -> bool {
     }
 }
 
-/// Bytes that compress well, and differ from one MiB to the next.
+/// Generates compressible bytes that differ from one MiB to the next.
 fn long(bytes: usize) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes + 32);
     while text.len() < bytes {
@@ -246,9 +248,9 @@ fn long(bytes: usize) -> Vec<u8> {
     text
 }
 
-/// Fills an empty store with something of every kind.
+/// Fills an empty store with data of every kind.
 async fn fill(store: &mut Store, place: &Path) {
-    // Tenants, and who uses them.
+    // Tenants, users and keys.
     for tenant in ["acme", "globex", "initech"] {
         store.does("admin", "POST nfs/tenants", json!({ "name": tenant }).to_string()).await;
         let key = json!({ "tenant": tenant, "name": "office", "access": "write" });
@@ -266,7 +268,7 @@ async fn fill(store: &mut Store, place: &Path) {
     store.does("admin", "PUT nfs/tenants/acme/quota", r#"{"hard_bytes":1000000000000}"#).await;
     store.does("admin", "PUT nfs/usage/charging", r#"{"charging":"split"}"#).await;
 
-    // Files: none, small, in one chunk and in several, and as they are kept.
+    // Files: empty, small, single-chunk and multi-chunk, with encryption and chunking policies.
     for directory in ["secret/", "backups/", "empty/"] {
         store.does("acme", &format!("PUT nfs/files/{directory}"), "").await;
     }
@@ -293,7 +295,7 @@ async fn fill(store: &mut Store, place: &Path) {
     ] });
     store.does("acme", "POST nfs/concat", parts.to_string()).await;
 
-    // A file of so many chunks that their list is a tree.
+    // A file with enough chunks to need a manifest tree.
     let upload = r#"{"path":"media/four","total_size":1048576,"chunk_size":262144}"#;
     let upload = store.does("acme", "POST nfs/upload/init", upload).await;
     let upload = format!("nfs/upload/{}", upload["upload_id"].as_str().unwrap());
@@ -306,7 +308,7 @@ async fn fill(store: &mut Store, place: &Path) {
     store.does("acme", "POST nfs/rename", r#"{"from":"media/","to":"archive/"}"#).await;
     store.does("acme", "DELETE nfs/files/reports/old.txt", "").await;
 
-    // What tenants have in common.
+    // Sharing between tenants.
     let viewer = r#"{"path":"/reports","permission":"viewer","to":"tenant:globex"}"#;
     store.does("acme", "POST nfs/permissions", viewer).await;
     let staff = r#"{"path":"/archive","permission":"editor","to":"group:staff"}"#;
@@ -328,7 +330,7 @@ async fn fill(store: &mut Store, place: &Path) {
     store.does("admin", "POST nfs/namespaces", lab).await;
     store.does("acme", "PUT nfs/files/shared/lab/notes.txt", "We go on tomorrow.\n").await;
 
-    // Up to here it is in the snapshots and in the backup; what follows only in the logs.
+    // Everything so far is in the snapshots and the backup. The rest is only in the logs.
     let backup = place.join("backup");
     let backup: BackupArgs = typed(&["--to", backup.to_str().unwrap(), "--keep", "3650d"]);
     admin::backup(backup, store.server.commands()).await.unwrap();
@@ -338,7 +340,7 @@ async fn fill(store: &mut Store, place: &Path) {
     store.does("acme", "DELETE nfs/files/archive/four", "").await;
     store.does("admin", "POST nfs/tenants/initech/suspend", "").await;
 
-    // Under way.
+    // Unfinished uploads.
     let upload = r#"{"path":"archive/later.bin","total_size":600000,"chunk_size":262144}"#;
     let upload = store.does("acme", "POST nfs/upload/init", upload).await;
     let upload = upload["upload_id"].as_str().unwrap().to_owned();
@@ -355,13 +357,14 @@ async fn fill(store: &mut Store, place: &Path) {
 
 const PARTIAL: (&str, &str) = ("content-type", "application/partial-upload");
 
-/// Makes a store as it is when its server is killed: `place` has it then, and all that is known of it.
+/// Creates a fixture in `place`: a store as a killed server would leave it, and its recorded responses.
 async fn make(place: &Path, engine: &str) {
     let made = tempfile::tempdir().unwrap();
     let mut store = Store::start(made.path(), engine, MADE_MS, Told::default()).await;
     fill(&mut store, made.path()).await;
     store.remember().await;
-    // The metadata first: the logs have all that it has, and the volumes all that these name.
+    // Copy the metadata first, so that the logs cover all of it and the volumes hold everything it
+    // references.
     for part in ["data/filer", "data/master", "data/volume", "data", "backup"] {
         copy(made.path(), Path::new(part), place);
     }
@@ -369,7 +372,7 @@ async fn make(place: &Path, engine: &str) {
     store.server.stop().await;
 }
 
-/// Copies a directory but for what is there already, and for what engines say in their logs.
+/// Copies a directory, skipping existing files and the engines' diagnostic logs.
 fn copy(from: &Path, part: &Path, to: &Path) {
     fs::create_dir_all(to.join(part)).unwrap();
     for entry in fs::read_dir(from.join(part)).unwrap() {
@@ -379,7 +382,7 @@ fn copy(from: &Path, part: &Path, to: &Path) {
             copy(from, &path, to);
         } else if !to.join(&path).exists() && !entry.file_name().to_string_lossy().starts_with("LOG") {
             match fs::copy(from.join(&path), to.join(&path)) {
-                // An engine has removed it meanwhile, and needs it no more.
+                // The engine has deleted this obsolete file since it was listed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 copied => assert!(copied.is_ok(), "{}: {copied:?}", path.display()),
             }
@@ -387,7 +390,7 @@ fn copy(from: &Path, part: &Path, to: &Path) {
     }
 }
 
-/// Packs a directory into a file, always in the same order.
+/// Archives a directory in a deterministic order.
 fn pack(place: &Path, file: &Path) {
     let mut builder = Builder::new(zstd::Encoder::new(File::create_new(file).unwrap(), 19).unwrap());
     let mut open = vec![PathBuf::new()];
@@ -431,7 +434,7 @@ fn unpack(file: &Path, place: &Path) {
     }
 }
 
-/// Writes a file of its own, and leaves out the zeros: logs have many of them ahead.
+/// Writes an owner-only sparse file, since logs contain much preallocated space.
 fn write_private(path: &Path, bytes: &[u8]) {
     const BLOCK: usize = 64 << 10;
     let file = File::options().write(true).create_new(true).mode(0o600).open(path).unwrap();
@@ -447,9 +450,9 @@ fn told(place: &Path) -> Told {
     serde_json::from_slice(&fs::read(place.join("told.json")).unwrap()).unwrap()
 }
 
-/// What was under way is brought to its end, and everything else can be done, too.
+/// Completes the unfinished uploads and exercises the other operations.
 async fn goes_on(store: &Store) {
-    // A request that comes once more, as its answer was lost.
+    // Repeat a request as if its response had been lost.
     store.does("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
     let changes = "nfs/changes?after=oldest";
     assert_eq!(store.asks("acme", changes).await, store.told.answers[&format!("acme {changes}")]);
@@ -489,9 +492,9 @@ async fn has_gone_on(store: &Store) {
     }
 }
 
-/// All that a store has to do that an earlier version has left.
+/// Runs all checks on a store written by an earlier version.
 async fn open(packed: &Path, engine: &str) {
-    // Soon afterwards, and by somebody who has found it in a drawer.
+    // Open it once shortly after its creation and once years later.
     for now_ms in [MADE_MS + 60_000, MADE_MS + 3_000 * DAY_MS] {
         let place = tempfile::tempdir().unwrap();
         unpack(packed, place.path());
@@ -505,7 +508,7 @@ async fn open(packed: &Path, engine: &str) {
         has_gone_on(&store).await;
         store.server.stop().await;
     }
-    // The backup.
+    // Restore from the backup.
     let place = tempfile::tempdir().unwrap();
     unpack(packed, place.path());
     let (data, backup) = (place.path().join("data"), place.path().join("backup"));

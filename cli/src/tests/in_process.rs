@@ -1,4 +1,4 @@
-//! A whole server in the test's own process, as `hay server` runs it, but by whatever clock.
+//! Runs the equivalent of `hay server` inside the test process, with an injectable clock.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use hay_server::standalone::{Args, Environment, Roles};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
-/// The flags of a command as they are typed.
+/// Parses a command's flags from words.
 pub fn typed<T: clap::Args>(words: &[&str]) -> T {
     let command = T::augment_args(clap::Command::new("hay").no_binary_name(true));
     T::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
 }
 
-/// A server that is ready, and holds its directory.
+/// A ready server that holds the lock on its directory.
 pub struct InProcess {
     pub roles: Roles,
     pub client: Client,
@@ -31,7 +31,7 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// On `dir`, with further flags of `hay server`.
+    /// Starts a server on `dir` with additional `hay server` flags.
     pub async fn start(dir: &Path, flags: &[&str], clock: SharedClock) -> Self {
         let (disk, random) = (RealDisk::shared(), SystemRandom::shared().unwrap());
         let mut directory = DataDirectory::open(disk.as_ref(), dir).unwrap();
@@ -46,7 +46,7 @@ impl InProcess {
         let env =
             Environment { disk: disk.clone(), clock: clock.clone(), random: random.clone(), key, metrics };
         let token = (hay_filer::TokenHash(credentials.token_hash()), is_new);
-        // It reads no volumes through by itself, and cares for no room on the disk.
+        // Disable scrubbing and the free-space reserve.
         let args: Args = typed(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
         let roles = Roles::start(&args, &directory, env, listener, token).await.unwrap();
         directory.complete(disk.as_ref()).unwrap();
@@ -59,12 +59,12 @@ impl InProcess {
         Self { roles, client, clock, _directory: directory }
     }
 
-    /// What commands need to use it, as the administrator.
+    /// A context for running commands as the administrator.
     pub fn commands(&self) -> Commands {
         Commands { client: self.client.clone(), out: Output::new(true), clock: self.clock.clone() }
     }
 
-    /// Ends it in order.
+    /// Shuts the server down cleanly.
     pub async fn stop(self) {
         self.roles.shutdown().await;
     }
