@@ -1,4 +1,4 @@
-//! Slices of work and of its floors, in turn.
+//! Alternates time slices of the measured workload and its baselines (floors).
 
 use std::time::Duration;
 
@@ -11,43 +11,43 @@ use super::procfs::MachineTime;
 use super::report::Pair;
 
 const SLICE_MAX: Duration = Duration::from_secs(5);
-/// A floor slice is never shorter, or starting it would be most of it.
+/// Minimum length of a baseline slice. Startup cost would dominate a shorter one.
 const FLOOR_SLICE_MIN: Duration = Duration::from_millis(500);
 
-/// Work that is held against its floors.
+/// A workload to compare with its baselines.
 pub struct Alternation<'a> {
-    /// What is said of the pairs as they come begins with this.
+    /// Prefix of the progress messages.
     pub what: &'a str,
-    /// The names of the floors.
+    /// Names of the baselines.
     pub floors: &'a [&'static str],
-    /// The longest slice.
+    /// Maximum length of a slice.
     pub slice: Duration,
-    /// How a rate is said.
+    /// Formats a rate.
     pub shown: fn(f64) -> String,
-    /// Where it is said.
+    /// Destination of the progress messages.
     pub out: Output,
 }
 
-/// Operations a second.
+/// Formats a rate in operations per second.
 pub fn ops(rate: f64) -> String {
     format!("{rate:.0} ops/s")
 }
 
-/// The pairs that count.
+/// The results of the accepted pairs.
 pub struct Kept<T> {
-    /// Their rates.
+    /// The rates of each pair.
     pub pairs: Vec<Pair>,
-    /// How many were repeated.
+    /// Number of pairs that were discarded and repeated.
     pub repeated: u32,
-    /// Nanoseconds that each operation of the work took.
+    /// Latency of the workload's operations, in nanoseconds.
     pub latency: Histogram<u64>,
-    /// What the work told beside each slice.
+    /// The extra data that the workload returned with each slice.
     pub told: Vec<T>,
 }
 
 impl Alternation<'_> {
-    /// Runs pairs until the course is over. `work` is told how many operations and how much time it has; `floors` how much
-    /// time each has, and gives their rates.
+    /// Runs pairs until `course` is complete. `work` receives an operation quota and a time limit. `floors`
+    /// receives the time for each baseline and returns their rates.
     pub fn run<T>(
         &self,
         mut course: Course,
@@ -59,7 +59,7 @@ impl Alternation<'_> {
         let (mut last, mut floor_first) = (slice_max, false);
         while let Some(quota) = course.next() {
             let before = MachineTime::now();
-            // Which comes first changes, so that what drifts over the run favours neither.
+            // Alternate the order, so that drift during the run favours neither side.
             let rates = if floor_first { Some(floors(last)?) } else { None };
             let (slice, told) = work(quota, slice_max)?;
             last = slice.elapsed.clamp(FLOOR_SLICE_MIN.min(slice_max), slice_max);

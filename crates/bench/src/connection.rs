@@ -1,4 +1,4 @@
-//! One HTTP/1 connection, as bare as hyper gives it: the load client must cost little next to the server.
+//! A minimal HTTP/1 connection. The load client must use little CPU compared with the server.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -14,13 +14,12 @@ use tokio::net::TcpStream;
 use super::content::WrongBytes;
 use super::load::LoadError;
 
-/// An open connection that is used for one request after the other, whose bodies are of one kind.
+/// A persistent connection for sequential requests with body type `B`.
 pub struct Connection<B> {
     sender: SendRequest<B>,
 }
 
 impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
-    /// Connects.
     pub async fn open(address: SocketAddr) -> Result<Self, LoadError> {
         let stream =
             TcpStream::connect(address).await.map_err(|e| LoadError::Connect(address, e.to_string()))?;
@@ -34,7 +33,7 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
         Ok(Self { sender })
     }
 
-    /// Sends a request; the answer's head comes back, or what the server said instead of success.
+    /// Sends a request and returns the response. An unsuccessful status becomes an error.
     async fn send(&mut self, request: Request<B>) -> Result<Response<Incoming>, LoadError> {
         self.sender.ready().await.map_err(|e| LoadError::Broken(e.to_string()))?;
         let response =
@@ -49,7 +48,7 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
         Err(LoadError::Refused(status.as_u16(), body))
     }
 
-    /// Sends a request and reads the answer to its end.
+    /// Sends a request and drains the response.
     pub async fn write(&mut self, request: Request<B>) -> Result<(), LoadError> {
         let mut body = self.send(request).await?.into_body();
         while let Some(frame) = body.frame().await {
@@ -58,7 +57,7 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
         Ok(())
     }
 
-    /// Sends a request and has the answer's body compared, piece by piece.
+    /// Sends a request and passes each piece of the response body to `take` for verification.
     pub async fn read(
         &mut self,
         request: Request<B>,

@@ -1,9 +1,9 @@
-//! The bytes of the objects: random, incompressible, and different in every 8 bytes from one segment to the next,
-//! so that no deduplication of any chunking helps. Made and compared at memory speed: a load client that spends its
-//! time on content would hide the server's.
+//! Generates object contents that are random, incompressible and unique in every 8-byte word, so that no
+//! chunking can deduplicate them. Generation and verification run at memory speed, so the load client does
+//! not mask the server's cost.
 //!
-//! A segment is a stretch of one random pool, exclusive-or'd with a key that belongs to (seed, object, segment). Where the
-//! objects are to be compressible, 6 of 8 bytes of the pool are zero.
+//! Each segment is a slice of one random pool, XORed with a key derived from (seed, object, segment). For
+//! compressible objects, 6 of every 8 pool bytes are zero.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use bytes::Bytes;
 use hay_common::random::SeededRandom;
 use hyper::body::{Body, Frame, SizeHint};
 
-/// Bytes of a segment; also of one frame of a body.
+/// Size of a segment, and of one body frame.
 pub const SEGMENT_BYTES: usize = 64 << 10;
 
-/// Names the bytes of all objects of a run.
+/// Deterministically defines the contents of all objects in a run.
 #[derive(Clone)]
 pub struct Contents {
     seed: u64,
@@ -25,7 +25,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Objects of `size` bytes.
+    /// Defines objects of `size` bytes.
     pub fn new(seed: u64, size: u64) -> Self {
         let random = SeededRandom::shared(seed);
         let mut bytes = vec![0; 2 * SEGMENT_BYTES];
@@ -34,7 +34,7 @@ impl Contents {
         Self { seed, size, pool: words.iter().map(|word| u64::from_le_bytes(*word)).collect() }
     }
 
-    /// The same, or objects that shrink to about a third.
+    /// If `is` is set, makes the objects compress to about a third of their size.
     pub fn compressible(mut self, is: bool) -> Self {
         if is {
             self.pool = self.pool.iter().map(|word| word & 0xffff).collect();
@@ -52,16 +52,16 @@ impl Contents {
         left.min(SEGMENT_BYTES as u64) as usize
     }
 
-    /// The key and the words that a segment is made of.
+    /// Returns a segment's XOR key and its slice of the pool.
     fn words(&self, object: u64, segment: u64) -> (u64, &[u64]) {
         let key = mix(mix(self.seed ^ mix(object)) ^ segment);
         let half = self.pool.len() / 2;
-        // The start differs too, in words, so that two keys never meet the same stretch.
+        // Vary the starting word too, so that segments use different slices.
         let start = (key >> 40) as usize % half.max(1);
         (key, self.pool.get(start..start + half).unwrap_or_default())
     }
 
-    /// One segment.
+    /// Generates one segment of an object.
     pub fn segment(&self, object: u64, segment: u64) -> Bytes {
         let (key, words) = self.words(object, segment);
         let len = self.segment_len(segment);
@@ -74,7 +74,7 @@ impl Contents {
         bytes.into()
     }
 
-    /// The whole object in one piece.
+    /// Generates an entire object in one buffer.
     pub fn whole(&self, object: u64) -> Bytes {
         if self.segments() == 1 {
             return self.segment(object, 0);
@@ -86,12 +86,12 @@ impl Contents {
         bytes.into()
     }
 
-    /// The object as a request body.
+    /// Returns the object as a streaming request body.
     pub fn body(&self, object: u64) -> ObjectBody {
         ObjectBody { contents: Some(self.clone()), object, next: 0, sent: 0 }
     }
 
-    /// Something that takes an object piece by piece and says whether it is the right one.
+    /// Returns a verifier that checks the object incrementally.
     pub fn verifier(&self, object: u64) -> Verifier {
         Verifier { contents: self.clone(), object, segment: 0, expected: Bytes::new(), done: 0 }
     }
@@ -105,7 +105,7 @@ pub fn mix(value: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// A request body that makes its segments as they are asked for; or an empty one.
+/// A request body that generates its segments on demand. May be empty.
 pub struct ObjectBody {
     contents: Option<Contents>,
     object: u64,
@@ -114,7 +114,7 @@ pub struct ObjectBody {
 }
 
 impl ObjectBody {
-    /// No bytes, for GET.
+    /// An empty body, for GET.
     pub fn empty() -> Self {
         Self { contents: None, object: 0, next: 0, sent: 0 }
     }
@@ -151,7 +151,7 @@ impl Body for ObjectBody {
     }
 }
 
-/// Compares an object as it arrives.
+/// Verifies an object as it arrives.
 pub struct Verifier {
     contents: Contents,
     object: u64,
@@ -160,22 +160,19 @@ pub struct Verifier {
     done: u64,
 }
 
-/// The bytes are not those of the object.
+/// The received bytes do not match the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WrongBytes {
-    /// Other bytes.
+    /// The contents differ in the piece that starts at this offset.
     #[error("other bytes than were stored, from byte {0} on")]
     Different(u64),
-    /// Too few or too many.
+    /// The length is wrong.
     #[error("{0} bytes instead of the object's")]
     Length(u64),
 }
 
 impl Verifier {
-    /// The next piece.
-    ///
-    /// # Errors
-    /// Where it differs.
+    /// Verifies the next piece.
     pub fn take(&mut self, mut piece: &[u8]) -> Result<(), WrongBytes> {
         while !piece.is_empty() {
             if self.expected.is_empty() {
@@ -196,10 +193,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// The end.
-    ///
-    /// # Errors
-    /// When it came too early.
+    /// Checks that the entire object has arrived.
     pub fn finish(self) -> Result<(), WrongBytes> {
         if self.done == self.contents.size { Ok(()) } else { Err(WrongBytes::Length(self.done)) }
     }

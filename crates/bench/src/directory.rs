@@ -1,4 +1,4 @@
-//! The stored directory that a run makes for its files, and removes with them.
+//! The remote directory that a run creates for its files and removes afterwards.
 
 use hay_command::{Output, Stop};
 use hay_common::error::ErrorCode::{IsDirectory, NotDirectory, NotFound, PreconditionFailed};
@@ -6,7 +6,6 @@ use hay_http_client::Client;
 use hay_http_client::remote::RemotePath;
 use tokio::runtime::Runtime;
 
-/// A directory for one run.
 pub struct Directory<'a> {
     runtime: &'a Runtime,
     client: &'a Client,
@@ -14,7 +13,7 @@ pub struct Directory<'a> {
 }
 
 impl<'a> Directory<'a> {
-    /// The one that was named, or a new one in the root. It is made by [`Directory::make`].
+    /// Uses `named`, or a random name under the root. [`Directory::make`] creates the directory.
     pub fn new(runtime: &'a Runtime, client: &'a Client, named: Option<&str>) -> Result<Self, Stop> {
         let path = match named {
             Some(named) => RemotePath::parse(named)?.as_directory(),
@@ -26,12 +25,12 @@ impl<'a> Directory<'a> {
         Ok(Self { runtime, client, path })
     }
 
-    /// Where it is.
     pub fn path(&self) -> &RemotePath {
         &self.path
     }
 
-    /// Makes it, which must be new: looking first and making it later could take another's for its own.
+    /// Creates the directory, failing if it exists. A separate existence check could race and take over
+    /// another client's directory.
     pub fn make(&self) -> Result<(), Stop> {
         let made = self.runtime.block_on(self.client.make_new_directory(&self.path));
         made.map_err(|error| match error.code() {
@@ -42,7 +41,7 @@ impl<'a> Directory<'a> {
         })
     }
 
-    /// Removes it with all that is below, or says how that is done.
+    /// Removes the directory recursively. On failure, prints the command for removing it manually.
     pub fn remove(&self, out: Output) {
         match self.runtime.block_on(self.client.remove(&self.path, true)) {
             Ok(_) => {}

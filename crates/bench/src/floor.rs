@@ -1,5 +1,5 @@
-//! Floors in processes of their own: started again from this binary, told what to do on stdin, answering on stdout,
-//! gone when stdin closes.
+//! Runs baselines (floors) as child processes of this binary. A child reads commands on stdin, replies on
+//! stdout and exits when stdin closes.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -17,24 +17,24 @@ use super::sync::{SyncFloor, SyncSlice};
 use super::{grpc, http, large, procfs};
 use crate::flags::{FloorArgs, FloorKind};
 
-/// Why a floor is not there.
+/// Why a baseline process failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FloorError {
-    /// The process can't be started or talked to.
+    /// The process could not be started, or its pipes failed.
     #[error("the {0} floor: {1}")]
     Io(&'static str, io::Error),
-    /// It ended, or said something else.
+    /// The process exited or sent an invalid reply.
     #[error("the {0} floor ended without an answer")]
     Ended(&'static str),
 }
 
-/// The first line of a floor: it is ready.
+/// The first line that a child prints, once it is ready.
 #[derive(Debug, Serialize, Deserialize)]
 struct Ready {
     address: Option<SocketAddr>,
 }
 
-/// A running floor.
+/// A running baseline process.
 pub struct Floor {
     kind: &'static str,
     child: Child,
@@ -53,7 +53,7 @@ fn name(kind: FloorKind) -> &'static str {
 }
 
 impl Floor {
-    /// Starts a floor and waits until it is ready.
+    /// Starts a baseline process and waits until it is ready.
     pub fn start(args: &FloorArgs) -> Result<Self, FloorError> {
         let kind = name(args.kind);
         let wrong = |error| FloorError::Io(kind, error);
@@ -66,7 +66,7 @@ impl Floor {
         if let Some(dir) = &args.dir {
             command.arg("--dir").arg(dir);
         }
-        // It needs none of these, and what a process does not have it can't leak.
+        // The child needs no credentials, so do not pass them on.
         command.env_remove("HAY_TOKEN").env_remove("HAY_CREDENTIALS").env_remove("HAY_SERVER");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(wrong)?;
         let stdin = child.stdin.take();
@@ -78,17 +78,17 @@ impl Floor {
         Ok(floor)
     }
 
-    /// Where a server floor listens.
+    /// The address of a baseline that is a server.
     pub fn address(&self) -> Result<SocketAddr, FloorError> {
         self.address.ok_or(FloorError::Ended(self.kind))
     }
 
-    /// CPU seconds that it has used.
+    /// CPU time used by the process, in seconds.
     pub fn cpu_seconds(&self) -> Option<f64> {
         procfs::cpu_seconds(self.child.id())
     }
 
-    /// Lets a sync floor run for `time`.
+    /// Runs the sync baseline for `time`.
     pub fn run(&mut self, time: Duration) -> Result<SyncSlice, FloorError> {
         let stdin = self.stdin.as_mut().ok_or(FloorError::Ended(self.kind))?;
         writeln!(stdin, "{}", time.as_millis()).map_err(|error| FloorError::Io(self.kind, error))?;
@@ -105,7 +105,7 @@ impl Floor {
 impl Drop for Floor {
     fn drop(&mut self) {
         drop(self.stdin.take());
-        // It ends by itself; nothing is left to do where it can't be waited for.
+        // The child exits when its stdin closes. A failure to wait cannot be handled.
         let _ = self.child.wait();
     }
 }
@@ -117,7 +117,7 @@ fn say(value: &impl Serialize) -> io::Result<()> {
     stdout.flush()
 }
 
-/// The other side: plays the floor until stdin closes.
+/// The child's entry point: runs the baseline until stdin closes.
 pub fn play(args: &FloorArgs, clock: &dyn Clock) -> io::Result<()> {
     match args.kind {
         FloorKind::Sync => play_sync(args, clock),
@@ -151,7 +151,7 @@ fn play_server(args: &FloorArgs) -> io::Result<()> {
         }
     };
     let runtime = runtime.enable_all().build()?;
-    // Large files are made as they are asked for.
+    // Large files are generated on demand.
     let size = if args.kind == FloorKind::Large { 0 } else { args.size };
     let object = Contents::new(args.seed, size).compressible(args.compressible).whole(0);
     let (kind, seed, dir, random) = (args.kind, args.seed, directory(args), SystemRandom::shared()?);

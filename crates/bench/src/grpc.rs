@@ -1,6 +1,6 @@
-//! Bare gRPC between two processes: what Haystore is compared with besides HTTP, because inside it everything crosses gRPC.
-//! Large objects go as a stream of 1 MiB messages; small ones as the calls that a request needs inside: two for a read, of
-//! which the second answers with the object, three for a write, of which the second carries it.
+//! The bare gRPC baseline, relevant because Haystore's services communicate by gRPC. Large objects are
+//! streamed in 1 MiB messages. Small ones mimic a request's internal calls: two for a read and three for a
+//! write, with the object in the second call.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -27,24 +27,24 @@ use super::load::{Load, LoadError};
 const READ: &str = "/haystore.bench.Floor/Read";
 const WRITE: &str = "/haystore.bench.Floor/Write";
 const CALL: &str = "/haystore.bench.Floor/Call";
-/// Calls of at most so many bytes are measured: above, Haystore streams too.
+/// Largest object measured with unary calls. Haystore streams larger ones too.
 pub const CALL_BYTES_MAX: u64 = 1 << 20;
-/// Windows that never stop the stream at loopback.
+/// Flow-control windows large enough never to stall a stream on loopback.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const FRAME_BYTES: u32 = 1 << 20;
 
-/// Asks for the object, or for nothing.
+/// A request, which may ask for the object.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Ask {
     #[prost(bool, tag = "1")]
     object: bool,
-    /// What a write carries.
+    /// The payload of a write.
     #[prost(bytes = "bytes", tag = "2")]
     data: Bytes,
 }
 
-/// A part of it.
+/// A piece of the object.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Part {
     #[prost(bytes = "bytes", tag = "1")]
@@ -68,7 +68,7 @@ impl ServerStreamingService<Ask> for FromMemory {
     }
 }
 
-/// Takes the parts of an object, and says that it has them.
+/// Discards a streamed object and acknowledges it.
 struct IntoNothing;
 
 impl ClientStreamingService<Part> for IntoNothing {
@@ -94,7 +94,7 @@ impl UnaryService<Ask> for FromMemory {
     }
 }
 
-/// A bare gRPC server with `object` in memory.
+/// Runs a bare gRPC server that serves `object` from memory.
 pub async fn serve(listener: TcpListener, object: Bytes) -> std::io::Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;
@@ -105,7 +105,7 @@ pub async fn serve(listener: TcpListener, object: Bytes) -> std::io::Result<()> 
                 let object = FromMemory(object.clone());
                 async move { Ok::<_, Infallible>(answer(object, request).await) }
             });
-            // A connection that breaks is the client's to report.
+            // The client reports broken connections.
             let _ = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -129,21 +129,22 @@ async fn answer(object: FromMemory, request: hyper::Request<Incoming>) -> hyper:
     }
 }
 
-/// What is done over and over.
+/// The operation that the load repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exchange {
-    /// The object comes as a stream.
+    /// Download the object as a stream.
     ReadStream,
-    /// It goes as one.
+    /// Upload the object as a stream.
     WriteStream,
-    /// Two calls, as a small read makes them.
+    /// Two unary calls, like a small read.
     ReadCalls,
-    /// Three, as a small write does.
+    /// Three unary calls, like a small write.
     WriteCalls,
 }
 
-/// Exchanges the object over and over; what comes is verified. Streams have a connection for each worker; calls share one, as
-/// those between processes do: they then share system calls, too, and many connections would make a kinder floor.
+/// Repeatedly transfers the object and verifies downloads. Streams use one connection per worker. Unary calls
+/// share a connection, as they do between servers, which batches system calls; separate connections would
+/// make the baseline easier to match.
 pub struct GrpcLoad {
     address: SocketAddr,
     contents: Contents,
@@ -152,7 +153,7 @@ pub struct GrpcLoad {
 }
 
 impl GrpcLoad {
-    /// Of object 0 of `contents`.
+    /// Creates a load that transfers object 0 of `contents`.
     pub fn new(address: SocketAddr, contents: Contents, exchange: Exchange) -> Self {
         let object = contents.whole(0);
         Self { address, contents, object, exchange }
@@ -202,7 +203,7 @@ impl GrpcLoad {
     }
 }
 
-/// The messages of a stream.
+/// Splits an object into stream messages.
 fn parts_of(mut left: Bytes) -> impl Iterator<Item = Part> + Send {
     std::iter::from_fn(move || {
         let data = left.split_to(left.len().min(RPC_BULK_PART_BYTES));

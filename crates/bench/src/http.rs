@@ -1,4 +1,5 @@
-//! HTTP load (the same for server and floor), and the floor itself: a bare hyper server.
+//! The HTTP load, used against both the server and the baseline, and the baseline itself: a bare hyper
+//! server.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -17,30 +18,30 @@ use super::connection::Connection;
 use super::content::{Contents, ObjectBody};
 use super::load::{Load, LoadError};
 
-/// Objects of one stored directory.
+/// Number of objects per remote directory.
 const OBJECTS_PER_DIRECTORY: u64 = 1_000;
 
-/// Which object a read asks for.
+/// How reads choose their objects.
 #[derive(Debug, Clone, Copy)]
 pub enum Reads {
-    /// One of the first `stored`, in no order that a cache would like.
+    /// Pseudo-randomly among the first `stored`, to defeat caching.
     Stored { stored: u64, seed: u64 },
-    /// One after the other, each once.
+    /// Sequentially, each once.
     InTurn,
-    /// The one that the floor holds in memory.
+    /// Always object 0, which the baseline holds in memory.
     First,
 }
 
-/// What is asked of a server.
+/// The kind of request to send.
 #[derive(Debug, Clone, Copy)]
 pub enum Ask {
-    /// PUT of a new object.
+    /// PUT a new object.
     Write,
-    /// GET, verified.
+    /// GET and verify an object.
     Read(Reads),
 }
 
-/// Requests to one server.
+/// A load of requests to one server.
 pub struct HttpLoad {
     address: SocketAddr,
     host: HeaderValue,
@@ -52,7 +53,7 @@ pub struct HttpLoad {
 }
 
 impl HttpLoad {
-    /// Requests below `prefix`, a path that is escaped already and ends in a slash.
+    /// Targets Haystore files below `prefix`, which must be percent-encoded and end in a slash.
     pub fn new(
         address: SocketAddr,
         authorization: Option<HeaderValue>,
@@ -64,7 +65,7 @@ impl HttpLoad {
         Self::below(address, authorization, (directory, String::new()), contents, ask)
     }
 
-    /// Requests below a path of any server, each with the same query.
+    /// Targets any server, below the URL path `directory`, appending `query` to each request.
     pub fn below(
         address: SocketAddr,
         authorization: Option<HeaderValue>,
@@ -72,7 +73,7 @@ impl HttpLoad {
         contents: Contents,
         ask: Ask,
     ) -> Self {
-        // An address is always a valid header.
+        // A socket address is always a valid header value.
         let host =
             HeaderValue::try_from(address.to_string()).unwrap_or(HeaderValue::from_static("localhost"));
         Self { address, host, authorization, directory, query, contents, ask }
@@ -126,12 +127,12 @@ fn scatter(number: u64, seed: u64) -> u64 {
     value ^ (value >> 32)
 }
 
-/// A bare HTTP server: answers every GET with `object` from memory, swallows every PUT.
+/// Runs a bare HTTP server that answers every GET with `object` and discards every PUT.
 pub async fn serve(listener: TcpListener, object: Bytes) -> std::io::Result<()> {
     serve_with(listener, move |request| answer(request, object.clone())).await
 }
 
-/// The same with answers of any kind.
+/// Runs a bare HTTP server with the handler `answer`.
 pub async fn serve_with<F, B>(
     listener: TcpListener,
     answer: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
@@ -145,7 +146,7 @@ where
         stream.set_nodelay(true)?;
         let service = service_fn(answer.clone());
         tokio::spawn(async move {
-            // A connection that breaks is the client's to report.
+            // The client reports broken connections.
             let _ = http1::Builder::new()
                 .max_buf_size(1 << 20)
                 .serve_connection(TokioIo::new(stream), service)

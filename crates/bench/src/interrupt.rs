@@ -1,4 +1,4 @@
-//! Ctrl-C: the slice in work ends, what a run has made is removed, and only then the process ends.
+//! Handles Ctrl-C, so that a run can end its current slice and clean up before exiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    /// Listens from now on, on a thread of `runtime`.
+    /// Starts listening for Ctrl-C on `runtime`.
     pub fn listen(runtime: &Runtime) -> Self {
         let flag = Arc::new(AtomicBool::new(false));
         let told = flag.clone();
@@ -22,12 +22,12 @@ impl Interrupt {
         Self(flag)
     }
 
-    /// True from the interruption on.
+    /// The flag that an interruption sets.
     pub fn flag(&self) -> &AtomicBool {
         &self.0
     }
 
-    /// Whether to go on.
+    /// Fails if the run was interrupted.
     pub fn check(&self) -> Result<(), Stop> {
         match self.0.load(Ordering::Relaxed) {
             true => Err(Stop { code: "interrupted".into(), ..Stop::local("interrupted") }),

@@ -1,4 +1,5 @@
-//! `hay bench`: a server, or a part of one alone, against what the machine can do, in alternating slices of one run.
+//! `hay bench`: benchmarks a server or one of its components. Each run alternates between the workload and
+//! baselines, called floors, that show what the machine can do without a store.
 
 mod alternate;
 mod auth;

@@ -1,5 +1,5 @@
-//! Many workers on few threads, for one slice of time. Each thread has a runtime of its own, and each worker a
-//! connection of its own; both are there before the clock starts.
+//! The load generator: runs many workers on a few threads for one time slice. Each thread has its own runtime
+//! and each worker its own connection, all set up before timing starts.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -14,46 +14,46 @@ use hdrhistogram::Histogram;
 
 use super::content::WrongBytes;
 
-/// The longest latency that is told from longer ones.
+/// Highest latency that the histogram tracks. Longer ones are clamped to it.
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
 
-/// What a worker met. One is enough to end the run: figures with errors in them say nothing.
+/// A worker's failure. Any failure ends the run, because results with errors are meaningless.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// No connection.
+    /// The connection could not be established.
     #[error("{0} can't be reached: {1}")]
     Connect(SocketAddr, String),
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Broken(String),
-    /// An error instead of an answer.
+    /// The server returned an error status.
     #[error("the server answered {0}: {1}")]
     Refused(u16, String),
-    /// What was read is not what was written.
+    /// The data read differs from the data written.
     #[error("object read back wrong: {0}")]
     Wrong(#[from] WrongBytes),
-    /// What is in this process failed: a store, or a disk.
+    /// An in-process store or a disk failed.
     #[error("{0}")]
     Local(String),
-    /// Threads or runtimes can't be had.
+    /// Threads or runtimes could not be created.
     #[error("the load client can't start: {0}")]
     Start(String),
 }
 
 impl LoadError {
-    /// An error with its causes.
+    /// Wraps a local error, including its chain of causes.
     pub fn local(error: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::Local(format!("{:#}", anyhow::Error::new(error)))
     }
 }
 
-/// Something that is done over and over.
+/// An operation that the workers repeat.
 pub trait Load: Sync {
-    /// What a worker keeps between two times, as a connection.
+    /// A worker's state between operations, such as a connection.
     type Session;
-    /// Before the clock starts.
+    /// Opens a session before timing starts.
     fn open(&self) -> impl Future<Output = Result<Self::Session, LoadError>>;
-    /// What the workers of one thread keep: each a session of its own, unless the load says otherwise.
+    /// Opens the sessions for one thread's workers. By default, each gets its own.
     async fn open_all(&self, workers: usize) -> Result<Vec<Self::Session>, LoadError> {
         let mut sessions = Vec::with_capacity(workers);
         for _ in 0..workers {
@@ -61,37 +61,37 @@ pub trait Load: Sync {
         }
         Ok(sessions)
     }
-    /// Once, with the number that is this time's own.
+    /// Performs one operation. `number` is unique to this call.
     fn once(&self, session: &mut Self::Session, number: u64) -> impl Future<Output = Result<(), LoadError>>;
 }
 
-/// How much of it.
+/// The limits and concurrency of a slice.
 #[derive(Debug, Clone, Copy)]
 pub struct Extent {
-    /// The first number.
+    /// The first operation's number.
     pub from: u64,
-    /// At most so many.
+    /// Maximum number of operations.
     pub count_max: u64,
-    /// No new one begins after this.
+    /// No operation starts after this much time.
     pub time_max: Duration,
-    /// Workers.
+    /// Number of workers.
     pub concurrency: usize,
-    /// Threads that they share.
+    /// Number of threads that the workers share.
     pub threads: usize,
 }
 
-/// What a slice brought.
+/// The results of a slice.
 pub struct Slice {
-    /// How many were done: exactly the numbers `from .. from + ops`.
+    /// Number of completed operations, which are exactly `from .. from + ops`.
     pub ops: u64,
-    /// From the start to the end of the last.
+    /// Time from the start until the last operation finished.
     pub elapsed: Duration,
-    /// Nanoseconds each.
+    /// Latency of each operation, in nanoseconds.
     pub latency: Histogram<u64>,
 }
 
 impl Slice {
-    /// Operations a second.
+    /// Operations per second.
     pub fn rate(&self) -> f64 {
         self.ops as f64 / self.elapsed.as_secs_f64().max(1e-9)
     }
@@ -102,7 +102,7 @@ pub fn latencies() -> Result<Histogram<u64>, LoadError> {
     Histogram::new_with_bounds(1_000, LATENCY_NS_MAX, 3).map_err(|e| LoadError::Start(e.to_string()))
 }
 
-/// Runs a slice. `stop` ends it early.
+/// Runs one slice. Setting `stop` ends it early.
 pub fn run<L: Load>(
     load: &L,
     extent: Extent,
@@ -159,7 +159,7 @@ fn run_thread<L: Load>(load: &L, workers: usize, shared: &Shared<'_>) -> Result<
             let sessions = runtime.block_on(load.open_all(workers))?;
             Ok((runtime, sessions))
         });
-    // Whoever failed must come to the barrier too, or the others wait there for ever.
+    // A thread that failed must still reach the barrier, or the others would wait forever.
     shared.barrier.wait();
     let (runtime, sessions) = opened?;
     let started = shared.clock.monotonic();

@@ -1,35 +1,35 @@
-//! The server's own figures, from the text of `/metrics`.
+//! Parses the server's `/metrics` output.
 
 use std::collections::BTreeMap;
 
-/// What the server calls the things that are reported.
+/// Names of the metrics that the benchmark reads.
 pub mod names {
-    /// CPU seconds of the process, user and system.
+    /// User and system CPU time of the process, in seconds.
     pub const CPU_SECONDS: &str = "process_cpu_seconds_total";
-    /// The largest resident memory so far, in bytes.
+    /// Peak resident memory, in bytes.
     pub const PEAK_RSS_BYTES: &str = "process_resident_memory_peak_bytes";
-    /// Commands that went through the replicated logs.
+    /// Commands committed through the Raft logs.
     pub const COMMANDS: &str = "hay_raft_commands_total";
-    /// Bytes of the logs.
+    /// Bytes written to the Raft logs.
     pub const LOG_BYTES: &str = "hay_raft_log_bytes_total";
-    /// Syncs of the logs.
+    /// Syncs of the Raft logs.
     pub const LOG_SYNCS: &str = "hay_raft_log_syncs_total";
-    /// Needles that were appended to volumes.
+    /// Needles appended to volumes.
     pub const APPENDS: &str = "hay_volume_appends_total";
-    /// Bytes of their records.
+    /// Bytes appended to volumes.
     pub const APPEND_BYTES: &str = "hay_volume_append_bytes_total";
     /// Syncs of volumes.
     pub const APPEND_SYNCS: &str = "hay_volume_syncs_total";
 }
 
-/// One reading, each name summed over its labels.
+/// One scrape, with each metric summed over its labels.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Scrape {
     values: BTreeMap<String, f64>,
 }
 
 impl Scrape {
-    /// Reads the text format of Prometheus. Lines that are none are passed over.
+    /// Parses the Prometheus text format, skipping invalid lines.
     pub fn parse(text: &str) -> Self {
         let mut values = BTreeMap::new();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -39,15 +39,15 @@ impl Scrape {
         Self { values }
     }
 
-    /// A value, summed over its labels.
+    /// Returns a metric's value, summed over its labels.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()
     }
 
-    /// How much a value grew since `before`.
+    /// Returns a metric's increase since `before`.
     pub fn since(&self, before: &Self, name: &str) -> Option<f64> {
         let now = self.get(name)?;
-        // What was never counted before is not there yet.
+        // A counter is absent until it is first incremented.
         Some(now - before.get(name).unwrap_or(0.0))
     }
 }
@@ -55,7 +55,7 @@ impl Scrape {
 fn sample(line: &str) -> Option<(&str, f64)> {
     let name_end = line.find(|c: char| c == '{' || c.is_whitespace())?;
     let (name, rest) = line.split_at(name_end);
-    // A label's value may hold anything but an unescaped quote; the last brace ends the labels.
+    // Label values may contain braces, so the labels end at the last one.
     let rest = if rest.starts_with('{') { rest.get(rest.rfind('}')? + 1..)? } else { rest };
     let value = rest.split_whitespace().next()?.parse().ok()?;
     Some((name, value))

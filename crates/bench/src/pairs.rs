@@ -1,11 +1,11 @@
-//! How many pairs of work and floor there are, and which count. Decisions only: what happened comes in.
+//! Decides how many pairs of workload and baseline to run, and which to accept. Does no I/O.
 
-/// A pair during which the host took more of the CPU time away than this says nothing.
+/// A pair with more CPU steal than this is unreliable and is repeated.
 pub const STEAL_PERCENT_MAX: f64 = 10.0;
-/// Pairs in all, whatever the count asks for.
+/// Maximum number of pairs, regardless of the operation count.
 const PAIRS_MAX: u32 = 1_000;
 
-/// The course of one mode's pairs.
+/// The schedule of one benchmark's pairs.
 #[derive(Debug, Clone)]
 pub struct Course {
     wanted: u32,
@@ -16,22 +16,22 @@ pub struct Course {
     done: u64,
 }
 
-/// What becomes of a pair.
+/// Whether a pair is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It counts.
+    /// The pair counts towards the results.
     Keep,
-    /// It is done once more.
+    /// The pair is discarded and run again.
     Repeat,
 }
 
 impl Course {
-    /// At least `wanted` pairs, and as many as `count` operations take.
+    /// Schedules at least `wanted` pairs, and more if needed to complete `count` operations.
     pub fn new(wanted: u32, count: u64) -> Self {
         Self { wanted, count, repeats_left: wanted.saturating_mul(2), kept: 0, repeated: 0, done: 0 }
     }
 
-    /// How many operations the next slice of work may do; `None` when the course is over.
+    /// Returns the operation quota of the next slice, or `None` when the schedule is complete.
     pub fn next(&self) -> Option<u64> {
         if self.kept >= PAIRS_MAX || (self.kept >= self.wanted && self.done >= self.count) {
             return None;
@@ -40,7 +40,7 @@ impl Course {
         Some(self.count.saturating_sub(self.done).div_ceil(u64::from(pairs_left)).max(1))
     }
 
-    /// Takes note of a pair with `ops` operations of work.
+    /// Records a pair whose workload completed `ops` operations.
     pub fn take(&mut self, ops: u64, steal_percent: f64) -> Verdict {
         if steal_percent > STEAL_PERCENT_MAX && self.repeats_left > 0 {
             self.repeats_left -= 1;
@@ -52,7 +52,7 @@ impl Course {
         Verdict::Keep
     }
 
-    /// Pairs that were repeated.
+    /// Number of repeated pairs.
     pub fn repeated(&self) -> u32 {
         self.repeated
     }

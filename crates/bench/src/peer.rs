@@ -1,4 +1,4 @@
-//! Another store, measured in turn with this one by the same client.
+//! Benchmarks another store for comparison, alternating with Haystore and using the same client.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -9,23 +9,23 @@ use super::content::Contents;
 use super::http::{Ask, HttpLoad, Reads};
 use super::{procfs, run};
 
-/// A store that takes PUT and answers GET below some URL.
+/// A store that accepts PUT and GET below a base URL.
 pub struct Peer {
     address: SocketAddr,
-    /// Ends in a slash.
+    /// The base path, ending in a slash.
     directory: String,
-    /// With its question mark; or nothing.
+    /// The query with its leading `?`, or empty.
     query: String,
     process: Option<u32>,
-    /// The number of the next object or read: none comes twice.
+    /// Number of the next operation. Numbers are never reused.
     next: Cell<u64>,
 }
 
 impl Peer {
-    /// The store at `url`, and the process whose CPU it takes.
+    /// Describes the store at `url`. `process` is its pid, for measuring CPU time.
     ///
     /// # Errors
-    /// Where that is no `http://` URL, or its host is unknown.
+    /// Fails if `url` is not an `http://` URL or its host cannot be resolved.
     pub fn new(url: &str, process: Option<u32>) -> Result<Self, Stop> {
         let address = run::address_at(url)?;
         let url = reqwest::Url::parse(url).map_err(|error| Stop::usage(format!("--peer {url}: {error}")))?;
@@ -34,12 +34,12 @@ impl Peer {
         Ok(Self { address, directory, query, process, next: Cell::new(0) })
     }
 
-    /// Storing new objects there.
+    /// Returns a load that writes new objects.
     pub fn writes(&self, contents: Contents) -> HttpLoad {
         self.load(contents, Ask::Write)
     }
 
-    /// Reading those that were stored until now.
+    /// Returns a load that reads the objects written so far.
     pub fn reads(&self, contents: Contents, seed: u64) -> HttpLoad {
         self.load(contents, Ask::Read(Reads::Stored { stored: self.next.get(), seed }))
     }
@@ -48,17 +48,17 @@ impl Peer {
         HttpLoad::below(self.address, None, (self.directory.clone(), self.query.clone()), contents, ask)
     }
 
-    /// Where the next slice begins.
+    /// The first operation number of the next slice.
     pub fn next(&self) -> u64 {
         self.next.get()
     }
 
-    /// So many were done.
+    /// Records `ops` completed operations.
     pub fn done(&self, ops: u64) {
         self.next.set(self.next.get() + ops);
     }
 
-    /// CPU seconds that its process has used.
+    /// CPU time used by the store's process, in seconds.
     pub fn cpu_seconds(&self) -> Option<f64> {
         self.process.and_then(procfs::cpu_seconds)
     }

@@ -1,4 +1,4 @@
-//! What the kernel says of CPU time, that of a process and that which the host took away, and of what this process reads.
+//! Reads CPU time, CPU steal and I/O counters from procfs.
 
 /// A reading of the first line of `/proc/stat`, in ticks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -8,7 +8,7 @@ pub struct MachineTime {
 }
 
 impl MachineTime {
-    /// Reads it; nothing where there is no such file.
+    /// Takes a reading. Returns `None` if `/proc/stat` is unavailable.
     pub fn now() -> Option<Self> {
         Self::parse(&std::fs::read_to_string("/proc/stat").ok()?)
     }
@@ -16,11 +16,12 @@ impl MachineTime {
     fn parse(text: &str) -> Option<Self> {
         let line = text.lines().next()?.strip_prefix("cpu ")?;
         let ticks: Vec<u64> = line.split_whitespace().map_while(|field| field.parse().ok()).collect();
-        // user nice system idle iowait irq softirq steal; what follows (guest) is in user already.
+        // Fields: user nice system idle iowait irq softirq steal. The guest fields are already included in
+        // user.
         Some(Self { total: ticks.iter().take(8).sum(), steal: *ticks.get(7)? })
     }
 
-    /// The share of time since `before` that the host took away, in percent.
+    /// Percentage of CPU time stolen by the hypervisor since `before`.
     pub fn steal_percent_since(self, before: Self) -> f64 {
         let total = self.total.saturating_sub(before.total);
         if total == 0 {
@@ -30,14 +31,14 @@ impl MachineTime {
     }
 }
 
-/// CPU seconds that a process has used, user and system, all threads.
+/// User and system CPU time of a process, over all threads, in seconds.
 pub fn cpu_seconds(pid: u32) -> Option<f64> {
     let ticks = parse_cpu_ticks(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
     Some(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
 
 fn parse_cpu_ticks(stat: &str) -> Option<u64> {
-    // The name stands in brackets and may hold brackets and spaces; the state is the first field behind it.
+    // The parenthesised name may contain parentheses and spaces. The state is the first field after it.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
@@ -45,12 +46,12 @@ fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// Calls of this process that read a file, from the page cache too.
+/// Number of read system calls by this process, including page cache hits.
 pub fn read_calls() -> Option<u64> {
     own_io("syscr:")
 }
 
-/// Bytes that were fetched from a disk for this process.
+/// Bytes that this process caused to be read from disk.
 pub fn disk_bytes() -> Option<u64> {
     own_io("read_bytes:")
 }

@@ -1,4 +1,4 @@
-//! What is reported, for programs and for people.
+//! The report of `hay bench`, as JSON or text.
 
 use hay_command::Output;
 use hay_common::units::show_bytes;
@@ -9,155 +9,149 @@ use super::alternate::Kept;
 use super::load::{LoadError, latencies};
 use super::stats::{add, median, per};
 
-/// One mode's figures. The first seven fields are the interface; the others explain them.
+/// The results of one mode. The first seven fields are the stable interface; the others are diagnostics.
 #[derive(Debug, Clone, Serialize)]
 pub struct ModeReport {
-    /// Operations a second over all kept slices.
+    /// Operations per second over all accepted slices.
     pub ops_per_s: f64,
-    /// Bytes of objects a second.
+    /// Object bytes per second.
     pub bytes_per_s: f64,
-    /// Latencies in microseconds.
+    /// Median latency, in microseconds.
     pub p50_us: f64,
-    /// 99 %.
+    /// 99th percentile latency.
     pub p99_us: f64,
-    /// 99.9 %.
+    /// 99.9th percentile latency.
     pub p999_us: f64,
-    /// The longest.
+    /// Maximum latency.
     pub max_us: f64,
-    /// The median over the pairs of work to floor, both in operations a second.
+    /// Median over all pairs of the workload's rate divided by the slower baseline's.
     pub floor_ratio: Option<f64>,
-    /// Large objects: the same against a bare gRPC stream.
+    /// For large objects, the ratio to a bare gRPC stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grpc_stream_ratio: Option<f64>,
-    /// Small ones: the same against two bare gRPC calls for a read, three for a write.
+    /// For small objects, the ratio to bare gRPC calls: two per read, three per write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grpc_calls_ratio: Option<f64>,
-    /// Operations in the kept slices.
+    /// Number of operations in the accepted slices.
     pub ops: u64,
-    /// Pairs that were kept.
+    /// Number of accepted pairs.
     pub pairs: usize,
-    /// Pairs that were repeated because of steal.
+    /// Number of pairs repeated because of CPU steal.
     pub pairs_repeated: u32,
-    /// Steal of the kept pairs, in percent: the median.
+    /// Median CPU steal of the accepted pairs, in percent.
     pub steal_percent_median: Option<f64>,
-    /// And the worst.
+    /// Highest CPU steal of the accepted pairs, in percent.
     pub steal_percent_max: Option<f64>,
-    /// CPU of the server for each operation, with all other processes of the cluster that were named.
+    /// Server CPU time per operation, including all processes named with `--role`.
     pub server_cpu_us_per_op: Option<f64>,
-    /// … of each process, the gateway first, where others were named.
+    /// CPU time by process, gateway first. Empty without `--role`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<RoleReport>,
-    /// What shared a sync of the metadata log.
+    /// Commands per sync of the metadata log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands_per_sync: Option<f64>,
-    /// In bytes.
+    /// Bytes per sync of the metadata log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_bytes_per_sync: Option<f64>,
-    /// Needles that shared a sync of a volume.
+    /// Needles per volume sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub appends_per_sync: Option<f64>,
-    /// In bytes.
+    /// Bytes per volume sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_sync: Option<f64>,
-    /// Each floor.
+    /// The results of each baseline.
     pub floors: Vec<FloorReport>,
-    /// Another store, measured in turn.
+    /// The results of the store named with `--peer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<FloorReport>,
 }
 
-/// One process of a cluster.
+/// The CPU use of one cluster process.
 #[derive(Debug, Clone, Serialize)]
 pub struct RoleReport {
-    /// Its name.
     pub name: String,
-    /// CPU for each operation of the whole.
+    /// The process's CPU time per client operation.
     pub cpu_us_per_op: Option<f64>,
 }
 
-/// One floor's figures.
+/// The results of one baseline.
 #[derive(Debug, Clone, Serialize)]
 pub struct FloorReport {
     /// `http`, `sync`, `grpc` (a stream), `calls` or `peer`.
     pub name: &'static str,
-    /// The median of its slices.
+    /// Median rate of its slices.
     pub ops_per_s: Option<f64>,
-    /// The median over the pairs of work to this floor.
+    /// Median over all pairs of the workload's rate divided by this baseline's.
     pub ratio: Option<f64>,
-    /// CPU of its process for each operation.
+    /// CPU time of the baseline process per operation.
     pub cpu_us_per_op: Option<f64>,
-    /// What half of its operations took at most, in microseconds, where that is kept.
+    /// Median latency in microseconds, if recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p50_us: Option<f64>,
-    /// … and 99 % of them.
+    /// 99th percentile latency, if recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_us: Option<f64>,
 }
 
-/// What the server used.
+/// The server's resource use.
 #[derive(Debug, Clone, Serialize)]
 pub struct ServerReport {
-    /// CPU seconds in the slices of work.
+    /// CPU seconds used during the workload's slices.
     pub cpu_s: Option<f64>,
-    /// The largest resident memory since its start.
+    /// Peak resident memory since the server started.
     pub peak_rss_bytes: Option<u64>,
 }
 
-/// The whole run.
+/// The complete report.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// Storing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write: Option<ModeReport>,
-    /// Reading.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read: Option<ModeReport>,
-    /// The server.
     pub server: ServerReport,
-    /// What acknowledged means on that server.
+    /// The server's durability setting.
     pub durability: String,
-    /// Bytes of an object.
+    /// Object size.
     pub size_bytes: u64,
-    /// Objects asked for.
+    /// Number of objects requested with `--count`.
     pub count: u64,
-    /// Requests in work at once.
+    /// Number of concurrent requests.
     pub concurrency: usize,
-    /// Threads of the load client.
+    /// Number of load client threads.
     pub client_threads: usize,
-    /// CPUs of the machine.
+    /// Number of CPUs on the machine.
     pub cpus: usize,
 }
 
-/// A pair that counts.
+/// The rates of one accepted pair.
 #[derive(Debug, Clone)]
 pub struct Pair {
-    /// Operations a second of the work.
+    /// The workload's operations per second.
     pub work: f64,
-    /// Of each floor, in the order of their names.
+    /// Each baseline's rate, in the order of the baseline names.
     pub floors: Vec<f64>,
-    /// Of the time of the pair, in percent.
+    /// CPU steal during the pair, in percent.
     pub steal_percent: f64,
 }
 
-/// Sums over the slices of a mode.
+/// Totals over the slices of a mode.
 #[derive(Debug, Clone, Default)]
 pub struct Sums {
-    /// Operations.
     pub ops: u64,
-    /// Seconds.
     pub seconds: f64,
-    /// CPU seconds of the server and the other processes; absent where they do not tell.
+    /// CPU seconds of the server and the other processes, if they report it.
     pub cpu_s: Option<f64>,
-    /// CPU seconds of each, the server's first.
+    /// CPU seconds of each process, the server first.
     pub roles: Vec<Option<f64>>,
-    /// What the metadata log wrote.
+    /// Writes to the metadata log.
     pub log: Option<PerSync>,
-    /// What the volumes wrote.
+    /// Writes to the volumes.
     pub volumes: Option<PerSync>,
 }
 
 impl Sums {
-    /// With those of another slice.
+    /// Adds another slice's totals.
     pub fn with(mut self, more: &Self) -> Self {
         self.ops += more.ops;
         self.seconds += more.seconds;
@@ -172,24 +166,22 @@ impl Sums {
     }
 }
 
-/// Things and bytes that shared syncs.
+/// Counts of items, bytes and syncs, for computing group commit sizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct PerSync {
     /// Commands or needles.
     pub items: f64,
-    /// Bytes.
     pub bytes: f64,
-    /// The syncs.
     pub syncs: f64,
 }
 
 impl PerSync {
-    /// From what the server tells; nothing where it does not count the syncs.
+    /// Builds the counts from server metrics. Returns `None` if items or syncs are not reported.
     pub fn new(items: Option<f64>, bytes: Option<f64>, syncs: Option<f64>) -> Option<Self> {
         Some(Self { items: items?, bytes: bytes.unwrap_or(0.0), syncs: syncs? })
     }
 
-    /// Two slices together.
+    /// Adds the counts of two slices.
     pub fn add(so_far: Option<Self>, more: Option<Self>) -> Option<Self> {
         let (Some(a), Some(b)) = (so_far, more) else { return so_far.or(more) };
         Some(Self { items: a.items + b.items, bytes: a.bytes + b.bytes, syncs: a.syncs + b.syncs })
@@ -204,21 +196,18 @@ impl PerSync {
     }
 }
 
-/// What one floor came to.
+/// Totals over the slices of one baseline.
 #[derive(Debug, Clone)]
 pub struct FloorSums {
-    /// Its name.
     pub name: &'static str,
-    /// Operations.
     pub ops: u64,
-    /// CPU seconds.
     pub cpu_s: Option<f64>,
-    /// Nanoseconds that each took, where that is asked for.
+    /// Latency of each operation in nanoseconds, if recorded.
     pub latency: Option<Histogram<u64>>,
 }
 
 impl FloorSums {
-    /// Of nothing yet.
+    /// Starts with zero totals.
     pub fn new(name: &'static str) -> Self {
         Self { name, ops: 0, cpu_s: None, latency: None }
     }
@@ -227,7 +216,7 @@ impl FloorSums {
         self.latency.as_ref().map(|latency| latency.value_at_quantile(quantile) as f64 / 1_000.0)
     }
 
-    /// With the latencies of another slice.
+    /// Adds another slice's latencies.
     pub fn note_latency(&mut self, latency: &Histogram<u64>) -> Result<(), LoadError> {
         let so_far = match self.latency.take() {
             Some(so_far) => so_far,
@@ -238,14 +227,14 @@ impl FloorSums {
     }
 }
 
-/// The names of the floors that are told apart: comparisons beside the floor.
+/// Name of a gRPC comparison, which is reported separately and excluded from `floor_ratio`.
 pub const GRPC: &str = "grpc";
 /// See [`GRPC`].
 pub const CALLS: &str = "calls";
-/// Another store: no floor.
+/// Name of the comparison with another store, which is not a baseline.
 pub const PEER: &str = "peer";
 
-/// Puts a mode's figures together. `size`: bytes of an operation; `sums`: those of all that was kept.
+/// Builds a mode's report. `size` is the bytes per operation, and `sums` the totals of the accepted slices.
 pub fn mode_report(size: u64, kept: &Kept<Sums>, sums: &Sums, floors: &[FloorSums]) -> ModeReport {
     let Kept { pairs, repeated, latency, .. } = kept;
     let us = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
@@ -296,15 +285,15 @@ fn ratio_of(floors: &[FloorReport], name: &str) -> Option<f64> {
     floors.iter().find(|floor| floor.name == name).and_then(|floor| floor.ratio)
 }
 
-/// CPU of each process for each operation.
+/// Computes each process's CPU time per operation.
 pub fn role_reports<'a>(names: impl Iterator<Item = &'a str>, sums: &Sums) -> Vec<RoleReport> {
     let cpu = |used: &Option<f64>| used.and_then(|cpu| per(cpu * 1e6, sums.ops as f64));
     let role = |(name, used): (&str, _)| RoleReport { name: name.to_owned(), cpu_us_per_op: cpu(used) };
     names.zip(&sums.roles).map(role).collect()
 }
 
-/// The ratio to the floor that is the slower one over the whole run: which it is must not change from pair to pair,
-/// or noise alone would choose the kinder one.
+/// The ratio to the baseline that is slower over the entire run. Choosing per pair would let noise inflate
+/// the ratio.
 fn slower_floor_ratio(floors: &[FloorReport]) -> Option<f64> {
     let floors = floors.iter().filter(|floor| ![GRPC, CALLS].contains(&floor.name));
     let slower =
@@ -321,7 +310,7 @@ fn percent(value: Option<f64>) -> String {
 }
 
 impl Report {
-    /// For people.
+    /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!(
             "{} objects of {}, {} at once, durability {}",
@@ -422,13 +411,13 @@ mod tests {
     #[test]
     fn the_ratio_is_the_median_of_the_pairs_not_the_ratio_of_medians() {
         let pairs = [pair(10.0, &[100.0]), pair(50.0, &[60.0]), pair(30.0, &[50.0])];
-        // Ratios 0.1, 0.83, 0.6; the medians would give 30 / 60.
+        // The ratios are 0.1, 0.83 and 0.6; the ratio of the medians would be 30 / 60.
         assert_eq!(report(&pairs, &[floor("http")]).floor_ratio, Some(0.6));
     }
 
     #[test]
     fn writes_are_held_against_the_slower_floor_of_the_whole_run() {
-        // In the second pair the other floor was slower: noise must not choose.
+        // The other baseline is slower in the second pair only, which must not affect the choice.
         let pairs = [pair(5.0, &[50.0, 10.0]), pair(5.0, &[8.0, 10.0]), pair(5.0, &[50.0, 10.0])];
         let report = report(&pairs, &[floor("http"), floor("sync")]);
         assert_eq!(report.floor_ratio, Some(0.5));

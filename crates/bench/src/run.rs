@@ -1,4 +1,4 @@
-//! The course of `hay bench`.
+//! `hay bench`: measures writes and reads against a running server.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::num::NonZeroUsize;
@@ -28,7 +28,7 @@ use super::report::{self, CALLS, FloorSums, GRPC, ModeReport, PEER, PerSync, Rep
 use super::stats::add;
 use crate::flags::{BenchArgs, FloorArgs, FloorKind, Mode};
 
-/// Objects of this size and more are compared with a gRPC stream too.
+/// Objects of at least this size are also compared with a gRPC stream.
 const LARGE_BYTES: u64 = 8 << 20;
 
 impl From<LoadError> for Stop {
@@ -51,13 +51,13 @@ impl From<FloorError> for Stop {
     }
 }
 
-/// Plays a floor, in a process that `hay bench` started.
+/// Runs a baseline in a child process of `hay bench`.
 pub fn run_floor(args: FloorArgs, clock: SharedClock) -> Result<Exit, Stop> {
     super::floor::play(&args, clock.as_ref())?;
     Ok(Exit::Ok)
 }
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub fn run(args: BenchArgs, context: Context) -> Result<Exit, Stop> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -66,7 +66,7 @@ pub fn run(args: BenchArgs, context: Context) -> Result<Exit, Stop> {
         .map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
     let bench = Bench::new(&args, &context, &runtime, Interrupt::listen(&runtime))?;
     bench.ask_roles()?;
-    // What was there before is nobody's to remove: only from here on is the directory this run's own.
+    // Return before the cleanup if this fails, so that an existing directory is never removed.
     bench.directory.make()?;
     let outcome = bench.measure();
     if args.keep {
@@ -136,7 +136,8 @@ impl<'a> Bench<'a> {
         })
     }
 
-    /// Each process that was named must tell its CPU time: left out, the whole would look cheaper than it is.
+    /// Checks that every `--role` process reports its CPU time. A missing one would make the cluster look
+    /// cheaper than it is.
     fn ask_roles(&self) -> Result<(), Stop> {
         for role in &self.args.role {
             let named = format!("--role {}={}", role.name, role.operations);
@@ -229,7 +230,8 @@ impl<'a> Bench<'a> {
         self.run_pairs("read", &work, &mut floors, &mut 0)
     }
 
-    /// What the same costs that Haystore does inside, in bare gRPC; between the sizes it does neither.
+    /// Starts the gRPC baseline that mimics Haystore's internal calls. Returns `None` for intermediate sizes,
+    /// where neither pattern applies.
     fn grpc_floor(&self, small: Exchange, large: Exchange) -> Result<Option<RunningFloor<'_>>, Stop> {
         let (name, exchange) = match self.args.size {
             ..=CALL_BYTES_MAX => (CALLS, small),
@@ -241,7 +243,7 @@ impl<'a> Bench<'a> {
         Ok(Some(RunningFloor::Grpc(name, floor, load)))
     }
 
-    /// Stores what reads need and is not there yet.
+    /// Writes any objects that the read benchmark still needs.
     fn fill(&self, stored: &mut u64) -> Result<(), Stop> {
         let missing = self.args.count.get().saturating_sub(*stored);
         if missing > 0 {
@@ -266,7 +268,7 @@ impl<'a> Bench<'a> {
         floors: &mut [RunningFloor<'_>],
         from: &mut u64,
     ) -> Result<(ModeReport, Sums), Stop> {
-        // Fewer operations than workers would leave some of them idle, and the floors none.
+        // With fewer operations than workers, some would idle, while the baselines would use all of theirs.
         let enough = u64::from(self.args.pairing.pairs) * self.args.concurrency.get() as u64;
         let course = Course::new(self.args.pairing.pairs, self.args.count.get().max(enough));
         let names: Vec<_> = floors.iter().map(RunningFloor::name).collect();
@@ -291,7 +293,7 @@ impl<'a> Bench<'a> {
         Ok((report, sums))
     }
 
-    /// A slice of work between two readings of the server's metrics.
+    /// Runs a slice of the workload, scraping the server's metrics before and after.
     fn work_slice(
         &self,
         work: &HttpLoad,
@@ -378,7 +380,7 @@ impl<'a> Bench<'a> {
         })
     }
 
-    /// What the server tells, and each other process that was named.
+    /// Scrapes the metrics of the server and of each `--role` process.
     fn scrapes(&self) -> Vec<Option<Scrape>> {
         let parse = |text: Result<String, _>| text.ok().map(|text: String| Scrape::parse(&text));
         self.runtime.block_on(async {
@@ -391,7 +393,7 @@ impl<'a> Bench<'a> {
     }
 }
 
-/// A floor with what is asked of it.
+/// A running baseline and the load to send it.
 enum RunningFloor<'a> {
     Http(Floor, HttpLoad),
     Grpc(&'static str, Floor, GrpcLoad),
@@ -422,7 +424,7 @@ pub(super) fn authorization(target: &Target) -> Result<HeaderValue, Stop> {
         .map_err(|_| Stop::usage("the token holds characters that no token has"))
 }
 
-/// A floor is sent a header of the same size, and not the token.
+/// Returns a dummy header of the same length, so that baselines never see the token.
 pub(super) fn of_same_length(authorization: &HeaderValue) -> HeaderValue {
     let same = "x".repeat(authorization.len());
     HeaderValue::try_from(same).unwrap_or(HeaderValue::from_static("x"))
@@ -435,7 +437,7 @@ pub(super) fn address_of(target: &Target) -> Result<SocketAddr, Stop> {
     address_at(server)
 }
 
-/// Where an `http://` URL leads.
+/// Resolves an `http://` URL to a socket address.
 pub(super) fn address_at(server: &str) -> Result<SocketAddr, Stop> {
     let unusable = || Stop::usage(format!("bench needs a server at http://HOST:PORT, not {server}"));
     let url = reqwest::Url::parse(server).map_err(|_| unusable())?;
@@ -450,7 +452,7 @@ pub(super) fn address_at(server: &str) -> Result<SocketAddr, Stop> {
     addresses.next().ok_or_else(unusable)
 }
 
-/// The directory that was `named`, else that of the credentials file, which lies beside the server's data.
+/// Returns `named`, or else the directory of the credentials file, which holds the server's data.
 pub(super) fn floor_dir(named: Option<&Path>, target: &Target, out: Output) -> PathBuf {
     if let Some(dir) = named {
         return dir.to_owned();
@@ -467,13 +469,13 @@ pub(super) fn floor_dir(named: Option<&Path>, target: &Target, out: Output) -> P
     }
 }
 
-/// What acknowledged means on the server, as its status says.
+/// Reads the server's durability setting from the cluster status.
 pub(super) fn durability(runtime: &Runtime, client: &Client) -> String {
     let status = runtime.block_on(client.cluster()).ok();
     status.and_then(|status| find_durability(&status)).unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// Where the status says `durability`, however deep.
+/// Finds a `durability` field at any depth.
 fn find_durability(value: &Value) -> Option<String> {
     match value {
         Value::Object(fields) => match fields.get("durability") {

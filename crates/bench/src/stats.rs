@@ -1,6 +1,7 @@
-//! The arithmetic of the figures.
+//! Basic statistics for the reports.
 
-/// The median; of an even number the mean of the two in the middle. `None` of nothing.
+/// The median of the finite values, or `None` if there are none. For an even count, the mean of the middle
+/// two.
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.into_iter().filter(|value| value.is_finite()).collect();
     values.sort_unstable_by(f64::total_cmp);
@@ -11,7 +12,7 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     Some((values.get(values.len() / 2 - 1)? + upper) / 2.0)
 }
 
-/// The sum of what is known.
+/// Adds the values that are present.
 pub fn add(so_far: Option<f64>, more: Option<f64>) -> Option<f64> {
     match (so_far, more) {
         (Some(a), Some(b)) => Some(a + b),
@@ -19,7 +20,7 @@ pub fn add(so_far: Option<f64>, more: Option<f64>) -> Option<f64> {
     }
 }
 
-/// `part / whole`, `None` where there is no whole.
+/// `part / whole`, or `None` unless `whole` is positive.
 pub fn per(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| part / whole)
 }

@@ -1,5 +1,5 @@
-//! The floor of durable writes: writers whose bytes are gathered while a sync is in flight, written at once into
-//! prewritten space, and synced together, on the very file primitives that the server uses.
+//! The baseline for durable writes: a bare group commit into a prewritten file, using the same file
+//! primitives as the server. Writes that arrive during a sync are written and synced together.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -16,27 +16,27 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::load::{self, Extent, Load, LoadError};
 
-/// Bytes of the prewritten file: room for many groups, little enough to write in a second or two.
+/// Minimum size of the prewritten file. It holds many groups and takes a second or two to write.
 const FILE_BYTES_MIN: u64 = 64 << 20;
-/// Of the longest one.
+/// Maximum size of the prewritten file, unless a single write is larger.
 pub const FILE_BYTES_MAX: u64 = 512 << 20;
-/// Bytes of a group, unless a single write is larger.
+/// Maximum size of a group, unless a single write is larger.
 const GROUP_BYTES_MAX: u64 = 64 << 20;
-/// Parts of one `pwritev`.
+/// Maximum number of buffers in one `pwritev`.
 const GROUP_WRITES_MAX: usize = 512;
 
-/// What a slice of the floor brought.
+/// The results of one slice of this baseline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncSlice {
-    /// Writes that were synced.
+    /// Number of completed writes.
     pub ops: u64,
-    /// Syncs; where nothing is synced, the writes that were shared.
+    /// Number of groups. Each is one sync, unless syncing is disabled.
     pub syncs: u64,
-    /// From start to end, in nanoseconds.
+    /// Duration of the slice.
     pub elapsed_ns: u64,
 }
 
-/// A prewritten file that nobody else sees.
+/// The group commit baseline and its private, prewritten file.
 pub struct SyncFloor {
     file: Arc<dyn DiskFile>,
     file_bytes: u64,
@@ -50,7 +50,7 @@ struct Write {
     done: oneshot::Sender<io::Result<()>>,
 }
 
-/// A new file in `directory`. Without a name it is gone with the process, however that ends.
+/// Creates an unlinked file in `directory`, which disappears however the process ends.
 pub fn nameless(directory: &Path, random: &dyn Random) -> io::Result<Arc<dyn DiskFile>> {
     let disk = RealDisk::shared();
     let path = directory.join(format!(".hay-bench-{:016x}", random.u64()));
@@ -60,7 +60,7 @@ pub fn nameless(directory: &Path, random: &dyn Random) -> io::Result<Arc<dyn Dis
 }
 
 impl SyncFloor {
-    /// Writes and syncs the file that the slices overwrite. Blocks.
+    /// Creates and zero-fills the file that the slices overwrite. Blocks.
     pub fn prepare(directory: &Path, data: Bytes, writers: usize, random: &dyn Random) -> io::Result<Self> {
         let file = nameless(directory, random)?;
         let wanted = (data.len() as u64).saturating_mul(writers as u64).saturating_mul(4);
@@ -69,7 +69,7 @@ impl SyncFloor {
         Ok(Self { file, file_bytes, data, writers, synced: true })
     }
 
-    /// The same without syncs.
+    /// Disables syncing.
     pub fn unsynced(mut self) -> Self {
         self.synced = false;
         self
@@ -92,7 +92,7 @@ impl SyncFloor {
                 threads: 1,
             };
             let slice = load::run(&writers, extent, clock, &AtomicBool::new(false));
-            // Its end is the committer's.
+            // Dropping the sender stops the committer thread.
             drop(writers);
             let syncs = committer.join().map_err(|_| io::Error::other("the committer died"))?;
             let slice = slice.map_err(io::Error::other)?;
@@ -100,7 +100,7 @@ impl SyncFloor {
         })
     }
 
-    /// Who has nobody to share a sync with hands nothing over.
+    /// A single writer has no group to join, so it writes directly.
     fn run_alone(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncSlice> {
         let started = clock.monotonic();
         let (mut position, mut ops) = (0, 0);
@@ -114,7 +114,7 @@ impl SyncFloor {
         }
     }
 
-    /// Writes and syncs, at `position` or from the start again; gives the next position.
+    /// Writes and syncs at `position`, wrapping around at the end of the file. Returns the next position.
     fn put(&self, parts: &[IoSlice<'_>], bytes: u64, position: u64) -> io::Result<u64> {
         let position = if position + bytes > self.file_bytes { 0 } else { position };
         self.file.write_all_at(parts, position)?;
@@ -143,7 +143,7 @@ impl SyncFloor {
                     Ok(_) => Ok(()),
                     Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
                 };
-                // A writer that went away needs no answer.
+                // The writer may have exited already.
                 let _ = write.done.send(copy);
             }
         }
@@ -151,7 +151,8 @@ impl SyncFloor {
     }
 }
 
-/// Those who share syncs. They are measured by what measures the work, so that the cost of measuring is in both.
+/// The concurrent writers. They run under the same load generator as the workload, so both include its
+/// overhead.
 struct Writers {
     data: Bytes,
     to: mpsc::Sender<Write>,

@@ -1,7 +1,8 @@
-//! Tenants whose users may see files in four ways, by the million: the rows that a check reads, as the commands leave them that make users, files
-//! and permissions.
+//! Bulk-loads millions of permission tuples, with four kinds of grant. The rows match those that the commands
+//! for creating users, files and grants would write.
 //!
-//! One by one they would take hours. What a check does not read is missing: users' names, and the names of their keys.
+//! Running those commands would take hours. Rows that a check never reads, such as user and key names, are
+//! omitted.
 
 use hay_command::Stop;
 use hay_common::ids::{EntryId, PrincipalId, SessionId, TenantId};
@@ -20,29 +21,29 @@ use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 use crate::content::mix;
 use crate::paths::{BATCH, TOKEN, apply, failed, open_session};
 
-/// Folders of one tenant in which its users may see all, and how deep each is.
+/// Number of granted directories per tenant, and their nesting depth.
 const FOLDERS: u64 = 100;
 const DEPTH: usize = 5;
-/// Groups of users, and groups of those, which are all in one.
+/// Numbers of groups of users (teams) and groups of teams (divisions). One top group contains all divisions.
 const TEAMS: u64 = 100;
 const DIVISIONS: u64 = 10;
-/// Groups are numbered from here on.
+/// First number used for groups within a tenant's range.
 const GROUPS: u64 = 1 << 19;
-/// Numbers of one tenant.
+/// Size of each tenant's range of numbers.
 const SPAN: u64 = 1 << 20;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 
-/// In which way somebody may see a file. Each tenant has users of one kind.
+/// How a user is granted access to a file. All users of a tenant use the same kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// It was granted to himself.
+    /// A direct grant to the user.
     Direct,
-    /// The outermost of five folders around it was.
+    /// A grant on the directory five levels above the file.
     Folders,
-    /// It was granted to a group that holds a group that holds a group that he is in.
+    /// A grant through three nested groups.
     Groups,
-    /// It was granted to a group with ten thousand users.
+    /// A grant to a group of 10,000 users.
     LargeGroup,
 }
 
@@ -68,28 +69,29 @@ impl Way {
     }
 }
 
-/// Somebody who may see a file.
+/// A user and a file that the user may read.
 pub struct Person {
     pub token: TokenHash,
     pub path: String,
-    /// The keys of the rows without which nobody can say so: the token, what is on the way to what was granted, and the tuples.
+    /// Keys of the rows that any check must read: the token, the entries up to the granted one, and the
+    /// tuples.
     pub rows: Vec<Vec<u8>>,
 }
 
-/// A file, and how many of the directories above it come with it, from the innermost outwards.
+/// A file, and the number of its parent directories that are created with it, counted from the innermost.
 struct File {
     number: u64,
     path: String,
     new_directories: usize,
 }
 
-/// Who may see what.
+/// Describes the generated tenants, users and grants.
 #[derive(Debug, Clone, Copy)]
 pub struct Granted {
     tenants: u64,
-    /// Of each tenant.
+    /// Number of users per tenant.
     people: u64,
-    /// Who has granted all of it, and when.
+    /// The principal that made all grants, and when.
     by: PrincipalId,
     made_ms: u64,
 }
@@ -110,12 +112,12 @@ fn file_id(number: u64) -> EntryId {
     EntryId::from_random(u128::from(number + 1) << 80)
 }
 
-/// The id of a directory that came with a file.
+/// The id of the `nth` directory created with file `number`.
 fn directory_id(number: u64, nth: usize) -> EntryId {
     EntryId::from_random(directory_seed(number).wrapping_add(nth as u128))
 }
 
-/// Tokens that follow each other have hashes that do, behind the one of who administers all.
+/// Returns token hashes that sort by `number`, after the administrator's.
 fn token(number: u64) -> TokenHash {
     let mut hash = [0; 32];
     let words = [1 << 63 | number, mix(number), mix(!number), mix(number << 1)];
@@ -144,13 +146,13 @@ fn person(number: u64) -> Subject {
 }
 
 impl Granted {
-    /// About so many tuples, four tenants' at least.
+    /// Plans about `count` tuples, in at least four tenants.
     pub fn of_tuples(count: u64, by: PrincipalId, made_ms: u64) -> Self {
         let people = USERS_PER_TENANT_MAX as u64;
         Self { tenants: (count / people).next_multiple_of(4).max(4), people, by, made_ms }
     }
 
-    /// How many there are.
+    /// The exact number of tuples.
     pub fn tuples(&self) -> u64 {
         let of_groups = self.teams() + DIVISIONS + 1;
         self.tenants * self.people + self.tenants / 4 * (of_groups + 1)
@@ -168,7 +170,7 @@ impl Granted {
         tenant * SPAN
     }
 
-    /// The groups of a tenant, the largest last.
+    /// The numbers of a tenant's groups. The last one contains all users.
     fn groups(&self, tenant: u64) -> std::ops::Range<u64> {
         let from = Self::first(tenant) + GROUPS;
         match Way::of(tenant) {
@@ -185,7 +187,7 @@ impl Granted {
             Way::Folders => (format!("folders/{nth:05}/1/2/3/4/file"), DEPTH),
             Way::Groups | Way::LargeGroup => (format!("shared/{nth:05}"), 0),
         };
-        // The outermost comes with the first file.
+        // The first file also creates the top-level directory.
         File { number, path, new_directories: directories + usize::from(nth == 0) }
     }
 
@@ -198,7 +200,8 @@ impl Granted {
         (0..count).map(move |nth| Self::file(tenant, nth))
     }
 
-    /// The tuples by which somebody sees his file, from himself on; the last is of the file, or of what it is in.
+    /// The chain of tuples that gives a user access, starting at the user and ending at the file or its
+    /// parent directory.
     fn leading(&self, tenant: u64, nth: u64) -> Vec<(Tuple, String)> {
         let (first, groups) = (Self::first(tenant), self.groups(tenant));
         let (who, of_group) = (person(first + nth), |tuple| (tuple, String::new()));
@@ -228,7 +231,7 @@ impl Granted {
         }
     }
 
-    /// One of those who see something in this way.
+    /// Picks a user with this kind of grant, using the random number `drawn`.
     pub fn person(&self, way: Way, drawn: u64) -> Person {
         let place = Way::ALL.iter().position(|one| *one == way).unwrap_or_default() as u64;
         let tenant = drawn % (self.tenants / 4) * 4 + place;
@@ -278,7 +281,7 @@ impl Granted {
         rows
     }
 
-    /// All tuples of a tenant, each once.
+    /// All distinct tuples of a tenant.
     fn of_tenant(&self, tenant: u64) -> Vec<(Tuple, String)> {
         let mut all: Vec<_> = (0..self.people).flat_map(|nth| self.leading(tenant, nth)).collect();
         all.sort_unstable();
@@ -303,7 +306,7 @@ impl Granted {
         self.of_tenant(tenant).into_iter().map(row).collect()
     }
 
-    /// Has all of it be there.
+    /// Bulk-loads all rows.
     pub fn load(&self, machine: &Machine) -> Result<(), Stop> {
         let parts = [Self::tokens, Self::entries, Self::grants, Self::held].map(|part| {
             let granted = *self;
@@ -317,7 +320,8 @@ impl Granted {
         machine.load(parts.into()).map_err(failed)
     }
 
-    /// Makes the tenants and their groups. Only now: their rows stand between those that are loaded.
+    /// Creates the tenants and their groups. Must follow `load`, because their keys fall between the
+    /// bulk-loaded ones.
     pub fn make_owners(&self, machine: &mut Machine, random: &SharedRandom) -> Result<(), Stop> {
         let session = open_session(machine, random, self.made_ms)?;
         let changes = (0..self.tenants).flat_map(|n| {
@@ -393,7 +397,7 @@ mod tests {
         })
     }
 
-    /// The same by commands, as people would do it.
+    /// Creates the same data with ordinary commands.
     fn one_by_one(granted: &Granted, machine: &mut Machine, session: SessionId) {
         let mut sequence = 1_000_000;
         let mut act = |tree: TenantId, action| {
@@ -456,7 +460,7 @@ mod tests {
         }
     }
 
-    /// Byte for byte, and whoever is to see a file sees it.
+    /// The loaded rows must match byte for byte, and every generated check must succeed.
     #[test]
     fn what_is_loaded_is_what_commands_leave() {
         let random = SeededRandom::shared(1);

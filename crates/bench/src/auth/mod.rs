@@ -1,4 +1,4 @@
-//! The course of `hay bench auth`: how long it takes to find out whether somebody may see a file, among many others who may see others.
+//! `hay bench auth`: measures the latency of permission checks against a large set of tuples.
 
 mod load;
 mod report;
@@ -26,16 +26,16 @@ use crate::flags::AuthBenchArgs;
 use load::{Granted, Person, Way};
 use report::{AuthReport, Checks};
 
-/// What a tuple may take on disk, with the key of whom it names.
+/// Disk space budgeted per tuple, including its user's key.
 const DISK_BYTES_PER_TUPLE: u64 = 500;
-/// Few people who come again and again.
+/// Size of the hot set of users that are checked repeatedly.
 const REGULARS: u64 = 200;
-/// Checks and bare lookups take turns after so many.
+/// Number of operations before switching between checks and baseline lookups.
 const TURN: usize = 500;
-/// The database within a filer's directory.
+/// Name of the database within a filer's directory.
 const STATE: &str = "state-1";
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub fn run(
     args: &AuthBenchArgs,
     out: Output,
@@ -103,8 +103,8 @@ impl AuthBench<'_> {
         Ok(granted)
     }
 
-    /// Checks of people who may see something in one way: of a few again and again, then of any. The latter come twice: where the files
-    /// are larger than the memory, others would meet the disk.
+    /// Measures one kind of grant, first for a hot set of users and then for random ones. The random set has
+    /// a warm-up pass, since it would otherwise hit the disk when the database exceeds memory.
     fn checks(&self, reader: &Reader, bare: &DB, granted: &Granted, way: Way) -> Result<Checks, Stop> {
         let count = self.args.count.get();
         let regulars = self.draw(granted, way, REGULARS);
@@ -124,7 +124,7 @@ impl AuthBench<'_> {
         (0..count).map(|_| granted.person(way, random.u64())).collect()
     }
 
-    /// How long checks take, and looking up the rows that each needs at least, in turns.
+    /// Returns the latency of the checks and of bare lookups of the rows they need, measured alternately.
     fn timed(&self, reader: &Reader, bare: &DB, people: &[&Person]) -> Result<(Latency, Latency), Stop> {
         let (mut checks, mut lookups) = (latencies()?, latencies()?);
         for some in people.chunks(TURN) {
@@ -150,7 +150,7 @@ impl AuthBench<'_> {
     }
 }
 
-/// The same files with nothing of Haystore around them. What was put since they were loaded is not in them.
+/// Opens the same files as a bare, read-only RocksDB. Writes made after the bulk load are not visible in it.
 fn open_bare(dir: &Path, cache_bytes: usize) -> Result<DB, Stop> {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes));

@@ -1,4 +1,4 @@
-//! What is reported of checks of permissions, for programs and for people.
+//! The report of `hay bench auth`, as JSON or text.
 
 use std::num::NonZeroUsize;
 
@@ -8,27 +8,27 @@ use serde::Serialize;
 use crate::paths::report::Latency;
 use crate::stats::per;
 
-/// Checks whether somebody may see a file, one after the other.
+/// Results of sequential permission checks for one kind of grant.
 #[derive(Debug, Clone, Serialize)]
 pub struct Checks {
-    /// In which way he may.
+    /// The kind of grant.
     pub way: &'static str,
-    /// How many a second, of any people.
+    /// Checks per second, for random users.
     pub per_s: f64,
-    /// How long they take of a few people, again and again.
+    /// Latency for a small set of users checked repeatedly.
     pub regular: Latency,
-    /// … of any people, with their rows in the page cache.
+    /// Latency for random users whose rows are in the page cache.
     pub any: Latency,
-    /// Rows that a check needs at least.
+    /// Minimum number of rows that a check must read.
     pub lookups: usize,
-    /// How long it takes to look these up in a bare RocksDB.
+    /// Latency of looking up those rows in a bare RocksDB.
     pub floor: Latency,
-    /// The time of the floor by that of a check.
+    /// Baseline time divided by check time.
     pub ratio: Option<f64>,
 }
 
 impl Checks {
-    /// Of `count` checks of each kind.
+    /// Summarises runs of `count` checks each.
     pub fn new(
         way: &'static str,
         count: u64,
@@ -41,21 +41,21 @@ impl Checks {
     }
 }
 
-/// All of it.
+/// The complete report.
 #[derive(Debug, Clone, Serialize)]
 pub struct AuthReport {
-    /// Tuples that are stored.
+    /// Number of stored tuples.
     pub tuples: u64,
-    /// MiB of the engine's cache.
+    /// Size of the engine's cache, in MiB.
     pub cache_size_mb: NonZeroUsize,
-    /// How long it took to load them.
+    /// Time to load the tuples, in seconds.
     pub loaded_s: f64,
-    /// By the way in which people may see something.
+    /// Results for each kind of grant.
     pub checks: Vec<Checks>,
 }
 
 impl AuthReport {
-    /// For people.
+    /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!("{} tuples, {} MiB of cache", self.tuples, self.cache_size_mb))?;
         out.line("  any people         checks/s     p50     p99   again and again: p50, p99   bare lookups: p50, p99   ratio")?;

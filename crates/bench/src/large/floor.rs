@@ -1,8 +1,8 @@
-//! What the machine does with as many bytes without a store: it hashes them, copies them as a file, takes and gives them by HTTP; and
-//! does all of it in one loop, as a server must that keeps what it is sent.
+//! Baselines for large files: hashing, copying a file, transferring by HTTP, and a loop that receives, hashes
+//! and writes, as any store must.
 //!
-//! What is written stays as long as what a server has stored in the same pairs: where the host gives memory when it is first touched, a file
-//! that takes the pages of one that was just removed is written twice as fast.
+//! Baseline files are kept as long as the server's data from the same pairs. On hosts that allocate memory on
+//! first touch, a file that reuses the pages of a deleted one is written twice as fast.
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
@@ -25,30 +25,30 @@ use super::pattern::{Pattern, PatternBody};
 use crate::http::serve_with;
 use crate::sync::nameless;
 
-/// Paths of the server: what is sent there is dropped, or kept.
+/// The baseline server's paths for discarding and for storing an upload.
 const SINK: &str = "/sink";
 const KEEP: &str = "/keep";
-/// Bytes of the file that is copied, over and over until there are enough.
+/// Size of the source file, which is read repeatedly to copy larger amounts.
 const SOURCE_BYTES: u64 = 64 << 20;
-/// Bytes that are copied at a time.
+/// Size of the copy buffer.
 const COPIED_BYTES: usize = 1 << 20;
 
-/// Where a body goes that is dropped.
+/// The path that discards an upload.
 pub fn sink() -> String {
     SINK.to_owned()
 }
 
-/// Where a body goes that is hashed, written and synced. Who posts nothing there has all of them forgotten.
+/// The path that hashes, writes and syncs an upload. An empty POST to it deletes all stored uploads.
 pub fn keep() -> String {
     KEEP.to_owned()
 }
 
-/// Where so many bytes of a file come from.
+/// The path that serves the first `bytes` bytes of generated file number `file`.
 pub fn source(file: u64, bytes: u64) -> String {
     format!("/{file}/{bytes}")
 }
 
-/// Files without names, gone when they are forgotten.
+/// A set of unlinked temporary files. `forget` closes them and frees their space.
 struct Room {
     dir: PathBuf,
     random: SharedRandom,
@@ -71,7 +71,7 @@ impl Room {
     }
 }
 
-/// Serves all three. The loop blocks the thread that it is on, as a loop does.
+/// Serves the three paths. File writes deliberately block the serving thread, as in a naive loop.
 pub async fn serve(listener: TcpListener, seed: u64, dir: PathBuf, random: SharedRandom) -> io::Result<()> {
     let (pattern, room) = (Pattern::new(seed), Arc::new(Room::new(dir, random)));
     serve_with(listener, move |request| {
@@ -102,7 +102,7 @@ async fn answer(request: Request<Incoming>, pattern: &Pattern, room: &Room) -> R
     response
 }
 
-/// A file's number and how much of it is asked for.
+/// Parses the file number and length from a download path.
 fn named(path: &str) -> Option<(u64, u64)> {
     let (file, bytes) = path.strip_prefix('/')?.split_once('/')?;
     Some((file.parse().ok()?, bytes.parse().ok()?))
@@ -115,7 +115,7 @@ async fn drop_all(mut body: Incoming) -> io::Result<()> {
     Ok(())
 }
 
-/// Hashes and writes each piece as it comes, and syncs the file at its end.
+/// Hashes and writes each piece as it arrives, then syncs the file.
 async fn keep_all(mut body: Incoming, room: &Room) -> io::Result<[u8; 32]> {
     let (file, mut hasher, mut end) = (room.file()?, Sha256::new(), 0);
     while let Some(frame) = body.frame().await {
@@ -128,7 +128,7 @@ async fn keep_all(mut body: Incoming, room: &Room) -> io::Result<[u8; 32]> {
     Ok(hasher.finalize().into())
 }
 
-/// SHA-256 on one core, for `time`: how many bytes, and how many a second.
+/// Runs SHA-256 on one core for `time`. Returns the bytes hashed and the bytes per second.
 pub fn hash(run: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
     let (started, mut bytes) = (clock.monotonic(), 0);
     loop {
@@ -141,7 +141,7 @@ pub fn hash(run: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
     }
 }
 
-/// A file that is copied, cached by the kernel.
+/// The file copy baseline. Its source file stays in the page cache.
 pub struct Copies {
     room: Room,
     source: Arc<dyn DiskFile>,
@@ -149,7 +149,7 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// Writes the file. Blocks.
+    /// Writes the source file. Blocks.
     pub fn prepare(dir: &Path, run: &Bytes, random: &SharedRandom) -> io::Result<Self> {
         let room = Room::new(dir.to_owned(), random.clone());
         let (source, mut source_bytes) = (nameless(dir, random.as_ref())?, 0);
@@ -161,7 +161,7 @@ impl Copies {
         Ok(Self { room, source, source_bytes })
     }
 
-    /// Copies so many bytes into a new file and syncs it: bytes a second. Blocks.
+    /// Copies `bytes` bytes to a new file and syncs it. Returns bytes per second. Blocks.
     pub fn copy(&self, bytes: u64, clock: &dyn Clock) -> io::Result<f64> {
         let file = self.room.file()?;
         let mut piece = vec![0; COPIED_BYTES];

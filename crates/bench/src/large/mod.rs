@@ -1,5 +1,5 @@
-//! The course of `hay bench large`: large files up to a server that runs and down again, by one connection and by several, in turn with
-//! what the machine does without a store.
+//! `hay bench large`: uploads and downloads large files over one and several connections, alternating with
+//! baselines that use no store.
 
 mod floor;
 mod pattern;
@@ -38,27 +38,27 @@ use pattern::Pattern;
 use report::{LOOP, LargeReport, Spent, TransferReport, rate};
 use transfer::{Part, Transfers, Way, cut};
 
-/// Chunks of a file that several connections send, as `hay put` makes them.
+/// Chunk size of a parallel upload, as in `hay put`.
 const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
-/// Hashing is as fast for longer.
+/// Time limit for the hashing baseline. A longer run gives the same rate.
 const HASH_TIME_MAX: Duration = Duration::from_secs(1);
-/// Transfers are as long as they are: their floors move as many bytes.
+/// Nominal slice length. Transfers run to completion regardless, and their baselines move as many bytes.
 const SLICE: Duration = Duration::from_secs(5);
 
-/// What each connection carries.
+/// How the data is divided among connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Layout {
-    /// The only one a whole file.
+    /// One file over one connection.
     File,
-    /// A file of its own.
+    /// One file per connection.
     Files,
-    /// Chunks of one file on its way up, and a range of it on its way down.
+    /// One file, uploaded in parallel chunks and downloaded in parallel ranges.
     Parts,
 }
 
 impl Layout {
-    /// Those that there are with so many connections.
+    /// The layouts to measure with `streams` connections.
     fn of(streams: usize) -> &'static [Self] {
         if streams == 1 { &[Self::File] } else { &[Self::Files, Self::Parts] }
     }
@@ -72,7 +72,7 @@ impl Layout {
     }
 }
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub fn run(args: &LargeBenchArgs, context: &Context) -> Result<Exit, Stop> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
@@ -101,7 +101,7 @@ struct Large<'a> {
     copies: Copies,
     cpus: usize,
     threads: usize,
-    /// How often something was uploaded: each time there are other files.
+    /// Number of uploads so far, used to give each upload different files.
     uploads: AtomicU64,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Large<'a> {
             size: args.size,
             seed,
             compressible: false,
-            // As many as a server has.
+            // One thread per core, like `hay server`.
             threads: NonZeroUsize::new(cpus).unwrap_or(NonZeroUsize::MIN),
             writers: NonZeroUsize::MIN,
             dir: Some(dir.clone()),
@@ -166,7 +166,7 @@ impl<'a> Large<'a> {
         })
     }
 
-    /// Uploads, in turn with all that an upload is made of.
+    /// Measures uploads against the baselines for each of their steps.
     fn up(&self, streams: usize, layout: Layout) -> Result<TransferReport, Stop> {
         let mut spent = ["sha256", "copy", "http", LOOP].map(|name| (name, Spent::default()));
         let report = self.pairs((Way::Up, streams, layout), &mut spent, |time| {
@@ -188,7 +188,7 @@ impl<'a> Large<'a> {
         Ok(report)
     }
 
-    /// Downloads of what was uploaded last, in turn with a server that has it at hand.
+    /// Measures downloads of the last upload against a bare server that serves from memory.
     fn down(&self, streams: usize, layout: Layout) -> Result<TransferReport, Stop> {
         let mut spent = [("http", Spent::default())];
         self.pairs((Way::Down, streams, layout), &mut spent, |_| {
@@ -197,7 +197,8 @@ impl<'a> Large<'a> {
         })
     }
 
-    /// Pairs of the work and its floors, which give their rates and what they took in the order of their names.
+    /// Runs pairs of a transfer and its baselines. `run` returns each baseline's rate and CPU use, in the
+    /// order of `floors`.
     fn pairs(
         &self,
         (way, streams, layout): (Way, usize, Layout),
@@ -212,7 +213,7 @@ impl<'a> Large<'a> {
         let out = self.context.out;
         let alternation = Alternation { what: &what, floors: &names, slice: SLICE, shown: rate, out };
         let kept = alternation.run(
-            // Each is of the same bytes.
+            // No operation quota: every slice transfers the same number of bytes.
             Course::new(self.args.pairs, 0),
             |_, _| match way {
                 Way::Up => self.upload(streams, layout),
@@ -229,19 +230,19 @@ impl<'a> Large<'a> {
         Ok(TransferReport::new((way, streams, layout), &kept, floors))
     }
 
-    /// What each connection carries where each has a file: the file's number and its bytes.
+    /// Divides the total size into one file per connection. Yields each file's number and size.
     fn shares(&self, streams: usize) -> impl Iterator<Item = (u64, u64)> {
         let shares = cut(self.args.size, self.args.size.div_ceil(streams as u64));
         (0..).zip(shares).map(|(file, share)| (file, share.end - share.start))
     }
 
-    /// Where a file of the last upload is.
+    /// The URL path of a file in the last upload.
     fn target(&self, name: u64) -> String {
         let upload = self.uploads.load(Relaxed);
         format!("/api/nfs/files/{}{upload}/{name}", self.directory.path().encoded())
     }
 
-    /// The number of a file of the last upload.
+    /// The pattern number of a file in the last upload.
     fn file(&self, name: u64) -> u64 {
         (self.uploads.load(Relaxed) << 32) + name
     }
@@ -285,7 +286,7 @@ impl<'a> Large<'a> {
         self.at_server(streams, Way::Down, parts, None)
     }
 
-    /// Transfers parts to or from the server, and then asks it for what is to be done `afterwards`.
+    /// Transfers parts to or from the server, then sends a POST to `afterwards` if it is given.
     fn at_server(
         &self,
         streams: usize,
@@ -304,7 +305,7 @@ impl<'a> Large<'a> {
         self.at_floor(Way::Up, self.shares(streams).map(part).collect())
     }
 
-    /// Transfers parts to or from the floor's server, all at once.
+    /// Transfers all parts concurrently to or from the baseline server.
     fn at_floor(&self, way: Way, parts: Vec<Part>) -> Result<(f64, Spent), Stop> {
         let (address, streams) = (self.floor.address()?, parts.len());
         let load = self.load(address, way, parts);
@@ -312,13 +313,13 @@ impl<'a> Large<'a> {
         Ok((slice.rate(), spent))
     }
 
-    /// Parts for a floor, which is not shown the token.
+    /// Builds a load for the baseline, with a dummy token of the same length.
     fn load(&self, address: SocketAddr, way: Way, parts: Vec<Part>) -> Transfers<'_> {
         let authorization = of_same_length(&self.authorization);
         Transfers { address, authorization, pattern: &self.pattern, way, parts }
     }
 
-    /// All parts once. The slice counts bytes.
+    /// Transfers each part once. The slice's `ops` counts bytes.
     fn transfer(
         &self,
         load: &Transfers<'_>,
@@ -358,11 +359,11 @@ fn own_cpu() -> Option<f64> {
     procfs::cpu_seconds(std::process::id())
 }
 
-/// Says what the run stores, and refuses it where the floors' files have no room.
+/// Prints how much the run will store, and fails if `dir` has too little free space.
 fn has_room(args: &LargeBenchArgs, dir: &Path, context: &Context) -> Result<(), Stop> {
     let kinds: usize = args.streams.iter().map(|streams| Layout::of(streams.get()).len()).sum();
     let stored = args.size.saturating_mul(u64::from(args.pairs)).saturating_mul(kinds as u64);
-    // Copies, and what the loop keeps.
+    // The copy baseline and the loop baseline each keep one file per pair.
     let floors = args.size.saturating_mul(2 * u64::from(args.pairs));
     context.out.note(format_args!(
         "{} are stored, and stay on the server's disks until it has collected them; up to {} more in {} at a time",
@@ -371,7 +372,7 @@ fn has_room(args: &LargeBenchArgs, dir: &Path, context: &Context) -> Result<(), 
         dir.display()
     ));
     let free = RealDisk.space(dir)?.free;
-    // Unless another directory is named, it is that of the server's data.
+    // The default directory also holds the server's data.
     let wanted = floors.saturating_add(if args.dir.is_none() { stored } else { 0 });
     if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
         return Err(Stop::local(format!(

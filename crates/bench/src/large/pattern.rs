@@ -1,6 +1,6 @@
-//! What large files consist of: one run of random bytes as long as a chunk, over and over, with a stamp of its own in front of
-//! each stretch. No chunk is like another, whoever cuts them, and none can be compressed. To send and to compare them costs
-//! next to nothing: where client and server share their cores, the one's time is the other's.
+//! Generates the contents of large files: one chunk-sized block of random bytes, repeated, with a unique
+//! stamp at the start of every 64 KiB. Chunks are incompressible, and distinct under any chunking. Sending
+//! and verifying cost almost no CPU, which matters when client and server share cores.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -14,11 +14,11 @@ use hyper::body::{Body, Frame, SizeHint};
 
 use crate::content::{WrongBytes, mix};
 
-/// No chunk is so short that it has no stamp.
+/// Distance between stamps, short enough that every chunk contains one.
 const STRETCH_BYTES: usize = 64 << 10;
 const STAMP_BYTES: usize = 16;
 
-/// The bytes of all files of a run. Cheap to clone.
+/// Defines the contents of all files in a run. Cheap to clone.
 #[derive(Clone)]
 pub struct Pattern {
     seed: u64,
@@ -26,14 +26,14 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Whoever has the same seed has the same bytes.
+    /// The same seed gives the same contents.
     pub fn new(seed: u64) -> Self {
         let mut run = vec![0; CHUNK_BYTES_MAX];
         SeededRandom::shared(seed).fill(&mut run);
         Self { seed, run: run.into() }
     }
 
-    /// The run without stamps.
+    /// The random block, without stamps.
     pub fn run(&self) -> &Bytes {
         &self.run
     }
@@ -43,7 +43,7 @@ impl Pattern {
         (u128::from(name) << 64 | u128::from(mix(name))).to_le_bytes()
     }
 
-    /// The first bytes of a range of a file, as many as lie in one piece here.
+    /// Returns the longest prefix of `range` that is contiguous in memory.
     fn piece(&self, file: u64, range: &Range<u64>) -> Bytes {
         let wanted = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
         let within = (range.start % STRETCH_BYTES as u64) as usize;
@@ -52,23 +52,23 @@ impl Pattern {
             let end = STAMP_BYTES.min(within.saturating_add(wanted));
             return Bytes::copy_from_slice(stamp.get(within..end).unwrap_or_default());
         }
-        // A run has whole stretches, so that none goes beyond its end.
+        // The block's length is a multiple of `STRETCH_BYTES`, so this slice stays in bounds.
         let start = (range.start % self.run.len() as u64) as usize;
         self.run.slice(start..start + wanted.min(STRETCH_BYTES - within))
     }
 
-    /// A range of a file as a body.
+    /// Returns a range of a file as an HTTP body.
     pub fn body(&self, file: u64, range: Range<u64>) -> PatternBody {
         PatternBody { pattern: self.clone(), file, range }
     }
 
-    /// What takes a range of a file piece by piece, and says whether it is the right one.
+    /// Returns a verifier that checks a range of a file incrementally.
     pub fn check(&self, file: u64, range: Range<u64>) -> Check<'_> {
         Check { pattern: self, file, range }
     }
 }
 
-/// A range of a file on its way.
+/// An HTTP body that generates a range of a file.
 pub struct PatternBody {
     pattern: Pattern,
     file: u64,
@@ -100,19 +100,19 @@ impl Body for PatternBody {
     }
 }
 
-/// Compares a range of a file as it arrives.
+/// Verifies a range of a file as it arrives.
 pub struct Check<'a> {
     pattern: &'a Pattern,
     file: u64,
-    /// What is still to come.
+    /// The range that has yet to arrive.
     range: Range<u64>,
 }
 
 impl Check<'_> {
-    /// The next bytes.
+    /// Verifies the next bytes.
     ///
     /// # Errors
-    /// Where they differ, or are too many.
+    /// Fails if they differ or exceed the range.
     pub fn take(&mut self, mut came: &[u8]) -> Result<(), WrongBytes> {
         while !came.is_empty() {
             let expected = self.pattern.piece(self.file, &self.range);
@@ -129,10 +129,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// The end.
-    ///
-    /// # Errors
-    /// When it came too early.
+    /// Checks that the entire range has arrived.
     pub fn finish(self) -> Result<(), WrongBytes> {
         if self.range.is_empty() { Ok(()) } else { Err(WrongBytes::Length(self.range.start)) }
     }

@@ -1,4 +1,4 @@
-//! What is reported of large files, for programs and for people.
+//! The report of `hay bench large`, as JSON or text.
 
 use hay_command::Output;
 use hay_common::units::show_bytes;
@@ -10,23 +10,23 @@ use crate::alternate::Kept;
 use crate::report::{Pair, ServerReport};
 use crate::stats::{add, median, per};
 
-/// The floor that does all that a server must: it stands beside the others, each of which does a part.
+/// Name of the baseline that does all of a server's work. Each other baseline does one step.
 pub const LOOP: &str = "loop";
 const GIB: f64 = (1_u64 << 30) as f64;
 
-/// CPU time that bytes took.
+/// The CPU time spent on a transfer.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Spent {
-    /// How many they were.
+    /// Bytes transferred.
     pub bytes: u64,
-    /// Seconds of whoever took or gave them.
+    /// CPU seconds of the server or baseline process.
     pub server_s: Option<f64>,
-    /// Seconds of the client.
+    /// CPU seconds of the client.
     pub client_s: Option<f64>,
 }
 
 impl Spent {
-    /// With that of further ones.
+    /// Returns the sum of both.
     pub fn with(self, more: &Self) -> Self {
         Self {
             bytes: self.bytes + more.bytes,
@@ -41,60 +41,56 @@ impl Spent {
     }
 }
 
-/// CPU seconds for each GiB.
+/// CPU seconds per GiB.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct CpuReport {
-    /// Of the server, or of the floor that stands in its place.
+    /// For the server or the baseline process.
     pub server: Option<f64>,
-    /// Of the client: the same for the work and its floors, on the same cores.
+    /// For the client, which is the same in all runs and shares the cores.
     pub client: Option<f64>,
 }
 
-/// One floor.
+/// The results of one baseline.
 #[derive(Debug, Clone, Serialize)]
 pub struct FloorReport {
-    /// Its name.
     pub name: &'static str,
-    /// Bytes a second.
+    /// Median throughput.
     pub bytes_per_s: Option<f64>,
-    /// The median over the pairs of work to this floor.
+    /// Median over all pairs of Haystore's throughput divided by this baseline's.
     pub ratio: Option<f64>,
-    /// What it took.
     pub cpu_s_per_gib: CpuReport,
 }
 
-/// Files on their way up or down.
+/// The results of one kind of upload or download.
 #[derive(Debug, Clone, Serialize)]
 pub struct TransferReport {
-    /// Which way.
     pub direction: Way,
-    /// Connections at once.
+    /// Number of concurrent connections.
     pub streams: usize,
-    /// What each of them carried.
+    /// How the data was divided among the connections.
     pub layout: Layout,
-    /// The median.
+    /// Median throughput.
     pub bytes_per_s: Option<f64>,
-    /// The slowest floor that does a part of the work.
+    /// The slowest single-step baseline.
     pub floor: Option<&'static str>,
-    /// The ratio to it.
+    /// Throughput relative to that baseline.
     pub floor_ratio: Option<f64>,
-    /// The ratio to the loop that does all of it.
+    /// Throughput relative to the `loop` baseline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loop_ratio: Option<f64>,
-    /// What the work took.
+    /// CPU cost of the Haystore transfers.
     pub cpu_s_per_gib: CpuReport,
-    /// All floors.
     pub floors: Vec<FloorReport>,
-    /// Pairs that count.
+    /// Number of accepted pairs.
     pub pairs: usize,
-    /// Pairs that were repeated, because the host took too much time away.
+    /// Number of pairs repeated because of CPU steal.
     pub pairs_repeated: u32,
-    /// The share of time that the host took away from the others, in percent.
+    /// Median CPU steal of the accepted pairs, in percent.
     pub steal_percent_median: Option<f64>,
 }
 
 impl TransferReport {
-    /// Of pairs whose floors were these.
+    /// Summarises the accepted pairs. `floors` has each baseline's name and CPU time.
     pub fn new(
         (direction, streams, layout): (Way, usize, Layout),
         kept: &Kept<Spent>,
@@ -111,7 +107,7 @@ impl TransferReport {
             }
         };
         let floors: Vec<_> = floors.iter().enumerate().map(floor).collect();
-        // Which it is must not change from pair to pair, or noise alone would choose the kinder one.
+        // Choose one baseline for all pairs. Choosing per pair would let noise inflate the ratio.
         let rate = |floor: &FloorReport| floor.bytes_per_s.unwrap_or(f64::MAX);
         let slowest =
             floors.iter().filter(|floor| floor.name != LOOP).min_by(|a, b| rate(a).total_cmp(&rate(b)));
@@ -163,30 +159,30 @@ impl TransferReport {
     }
 }
 
-/// Bytes a second for people.
+/// Formats a throughput.
 pub fn rate(bytes_per_s: f64) -> String {
     format!("{}/s", show_bytes(bytes_per_s as u64))
 }
 
-/// All of it.
+/// The complete report.
 #[derive(Debug, Clone, Serialize)]
 pub struct LargeReport {
-    /// Bytes that went each time.
+    /// Bytes per transfer.
     pub size_bytes: u64,
-    /// CPUs of the machine.
+    /// Number of CPUs on the machine.
     pub cpus: usize,
-    /// Threads of the load client.
+    /// Number of load client threads.
     pub client_threads: usize,
-    /// What acknowledged means on that server.
+    /// The server's durability setting.
     pub durability: String,
-    /// Up and down, by one connection and by several.
+    /// Results for each direction, layout and number of connections.
     pub transfers: Vec<TransferReport>,
-    /// The server.
+    /// The server's resource use.
     pub server: ServerReport,
 }
 
 impl LargeReport {
-    /// For people.
+    /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!(
             "{} each time, durability {}. CPU: seconds for a GiB, of the server and of the client, which share {} cores",

@@ -1,4 +1,4 @@
-//! Files on their way up and down: which bytes of which go by which request.
+//! Uploads and downloads of generated files, divided into requests.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -11,58 +11,54 @@ use super::pattern::{Pattern, PatternBody};
 use crate::connection::Connection;
 use crate::load::{Load, LoadError};
 
-/// `0..bytes` in pieces of `each`, of which the last may be shorter.
+/// Splits `0..bytes` into ranges of length `each`. The last may be shorter.
 pub fn cut(bytes: u64, each: u64) -> Vec<Range<u64>> {
     let each = each.max(1);
     (0..bytes.div_ceil(each)).map(|n| n * each..((n + 1) * each).min(bytes)).collect()
 }
 
-/// What one request carries.
+/// The data of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// Its path and query.
+    /// The URL path and query.
     pub target: String,
-    /// The number of the file.
+    /// The file's number in the pattern.
     pub file: u64,
-    /// Which of its bytes.
+    /// The byte range within the file.
     pub range: Range<u64>,
-    /// Whether the server has more of it: then so much is asked for.
+    /// Whether this is only part of the file, so that a download needs a `Range` header.
     pub is_ranged: bool,
 }
 
 impl Part {
-    /// A file as a whole.
+    /// An entire file.
     pub fn whole(target: String, file: u64, bytes: u64) -> Self {
         Self { target, file, range: 0..bytes, is_ranged: false }
     }
 }
 
-/// Which way they go.
+/// The direction of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Way {
-    /// By PUT.
+    /// Upload with PUT.
     Up,
-    /// By GET, each compared.
+    /// Download with GET and verify.
     Down,
 }
 
-/// Parts that are transferred once each, by as many connections as there are workers.
+/// A load that transfers each part once, with one connection per worker.
 pub struct Transfers<'a> {
-    /// Where the server is.
     pub address: SocketAddr,
-    /// What lets the client in.
+    /// The `Authorization` header.
     pub authorization: HeaderValue,
-    /// What the files consist of.
     pub pattern: &'a Pattern,
-    /// Up or down.
     pub way: Way,
-    /// What goes.
     pub parts: Vec<Part>,
 }
 
 impl Transfers<'_> {
-    /// Bytes of all parts.
+    /// Total size of all parts.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.range.end - part.range.start).sum()
     }
@@ -78,7 +74,7 @@ impl Transfers<'_> {
         request.body(self.pattern.body(part.file, sent)).map_err(|error| LoadError::Start(error.to_string()))
     }
 
-    /// Asks for something that takes no bytes, on a connection of its own.
+    /// Sends an empty POST on a new connection.
     pub async fn post(&self, target: String) -> Result<(), LoadError> {
         let request = self.request(Method::POST, &Part::whole(target, 0, 0))?;
         self.open().await?.write(request).await

@@ -1,4 +1,5 @@
-//! The filer's way to a commit, with its log, against a bare RocksDB that syncs as many bytes for each.
+//! Measures filer commits, including the Raft log, against a bare RocksDB that syncs as many bytes per
+//! commit.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,12 +28,12 @@ use crate::pairs::Course;
 use crate::procfs::cpu_seconds;
 use crate::stats::{median, per};
 
-/// Clients at once.
+/// Numbers of concurrent clients to measure.
 const CONCURRENCIES: [usize; 2] = [16, 64];
-/// Rows of a put of something new.
+/// Number of rows written by a put of new content.
 const ROWS: usize = 5;
 
-/// Puts of new files with contents of their own.
+/// A load that commits new files with unique contents.
 struct Puts<'a> {
     client: &'a FilerClient,
     random: &'a SharedRandom,
@@ -70,11 +71,11 @@ impl Load for Puts<'_> {
     }
 }
 
-/// A RocksDB with nothing around it: it gathers what several threads write, and syncs it together.
+/// A bare RocksDB, which group-commits the writes of concurrent threads.
 struct Bare(DB);
 
 impl Bare {
-    /// Commits a second by `writers`, of `bytes` each.
+    /// Returns the commits per second of `writers` threads that write `bytes` bytes per commit.
     fn run(&self, writers: usize, bytes: usize, time: Duration, clock: &dyn Clock) -> Result<f64, Stop> {
         let started = clock.monotonic();
         let write = |writer: usize| -> Result<u64, rocksdb::Error> {
@@ -115,7 +116,7 @@ fn since(now: GroupCounters, before: GroupCounters) -> GroupCounters {
 }
 
 impl PathsBench<'_> {
-    /// Commits of a filer that is started for it in `dir`.
+    /// Starts a filer in `dir` and measures its commits.
     pub(super) fn commits(&self, dir: &Path, out: Output) -> Result<Vec<Commits>, Stop> {
         std::fs::create_dir(dir)?;
         let key = ClusterKey::load_or_create(&RealDisk, &dir.join("cluster.key"), self.random.as_ref());
@@ -164,7 +165,7 @@ impl PathsBench<'_> {
             out,
         };
         let kept = alternation.run(
-            // Slices end by their time.
+            // No operation quota: slices are limited by time.
             Course::new(self.args.pairing.pairs, 0),
             |_, time_max| {
                 let extent = Extent { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };

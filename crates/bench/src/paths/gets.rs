@@ -1,4 +1,5 @@
-//! What a whole GET of a small file reads: its path and its copy in the metadata, and its needle in a volume.
+//! Measures the reads of a complete small GET: the path and copy rows in the metadata, and the needle in a
+//! volume.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,14 +19,16 @@ use super::{PathsBench, TOKEN, VOLUMES, failed, forget, path_of};
 use crate::procfs;
 use crate::store::reads::{CountedDisk, Reads};
 
-/// That of all copies here.
+/// The volume that holds all copies in this benchmark.
 const VOLUME: VolumeId = VolumeId(1);
 const EPOCH: Epoch = Epoch(1);
-/// Between two needles that are read stands one of this size, as those of other files would: who reads one has not fetched the next.
+/// Size of the filler needle between measured needles. It stands in for other files, so that reading one
+/// needle does not prefetch the next.
 const BETWEEN_BYTES: usize = 16 << 10;
 
 impl PathsBench<'_> {
-    /// Of files here and there among `count`. Only theirs of all needles are stored. `reader` is the last that has the engine open.
+    /// Measures GETs of random files among `count`, storing only their needles. `reader` must be the last
+    /// handle that keeps the engine open.
     pub(super) fn gets(&self, reader: Reader, count: u64) -> Result<Gets, Stop> {
         let mut seen = BTreeSet::new();
         let drawn = (0..COLD_LOOKUPS).map(|_| self.random.u64() % count);
@@ -52,7 +55,8 @@ impl PathsBench<'_> {
         Ok(Gets { cold, warm })
     }
 
-    /// With an engine that has nothing in its own cache. First all lookups, so that their calls can be told from those for needles.
+    /// Reopens the engine to empty its cache. All lookups run first, so that their read calls can be counted
+    /// separately from the needle reads.
     fn get(&self, files: &[u64], store: &Store, reads: &Reads) -> Result<Get, Stop> {
         let (_machine, reader) = self.open()?;
         let each = |before: Option<u64>, after: Option<u64>| {
@@ -74,7 +78,7 @@ impl PathsBench<'_> {
         })
     }
 
-    /// The name of a file's needle, and its bytes, as the metadata say.
+    /// Looks up the key, cookie and size of a file's needle in the metadata.
     fn needle_of(&self, reader: &Reader, file: u64) -> Result<(NeedleKey, Cookie, usize), Stop> {
         let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
         let resolve =

@@ -1,8 +1,8 @@
-//! Paths by the hundred million: the rows that a put leaves, in the order of their keys.
+//! Bulk-loads up to hundreds of millions of paths, by writing the rows of a put in key order.
 //!
-//! One by one they would take hours. What is measured afterwards finds the same rows as behind puts, where merges would have brought them in
-//! the end. Changes of the feed and answers are missing, which a filer forgets after a while, and the sums of what there is: nobody asks for
-//! them here.
+//! Individual puts would take hours. The result matches what puts would leave once the engine had compacted
+//! them. Change feed records, stored replies and usage totals are omitted: the first two expire, and the
+//! benchmark reads none of them.
 
 use std::ops::Range;
 
@@ -19,20 +19,20 @@ const SIZE: u32 = 4_096;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 
-/// A file. Numbers that follow each other have hashes and copies that do.
+/// A generated file. Hashes and copy ids sort in the order of the file numbers.
 struct Loaded {
     tenant: TenantId,
     number: u64,
     modified_ms: u64,
     entry: EntryId,
-    /// What the ids of new directories follow from.
+    /// Seed for the ids of new directories.
     directory_seed: u128,
     chunk: Chunk,
     copy: Copy,
 }
 
 impl Loaded {
-    /// One of `0..end`.
+    /// Generates file `number` of `0..end`.
     fn new(number: u64, end: u64, modified_ms: u64) -> Self {
         let first = number * (u64::MAX / end.max(1));
         let drawn = |nth: u64| scattered(number.wrapping_mul(8).wrapping_add(nth));
@@ -59,7 +59,7 @@ impl Loaded {
         }
     }
 
-    /// The directories in which it is the first file, from the outermost inwards.
+    /// Rows of the directories that this file is the first in, outermost first.
     fn directories(&self) -> Vec<KeyAndValue> {
         let count = match self.number {
             0 => 1,
@@ -103,7 +103,7 @@ impl Loaded {
     }
 }
 
-/// All rows of some files, those of each family by themselves.
+/// Returns the rows of a range of files, as one sorted iterator per row family.
 fn rows(numbers: &Range<u64>, modified_ms: u64) -> Vec<InOrder> {
     let end = numbers.end;
     let files = || numbers.clone().map(move |number| Loaded::new(number, end, modified_ms));
@@ -115,7 +115,7 @@ fn rows(numbers: &Range<u64>, modified_ms: u64) -> Vec<InOrder> {
     ]
 }
 
-/// Has the files of these numbers be there.
+/// Bulk-loads the files with these numbers.
 pub(super) fn load(machine: &Machine, numbers: &Range<u64>, modified_ms: u64) -> Result<(), Stop> {
     machine.load(rows(numbers, modified_ms)).map_err(failed)
 }
@@ -159,7 +159,7 @@ mod tests {
         runtime.block_on(reader.query(Effort::Large, all)).unwrap()
     }
 
-    /// Byte for byte, and none more or less, on every engine that can be measured.
+    /// The rows must match exactly, on every engine that can be benchmarked.
     #[test]
     fn what_is_loaded_is_what_puts_leave() {
         let numbers = LARGE_DIRECTORY - 2..LARGE_DIRECTORY + 2 * SMALL_DIRECTORY + 1;
@@ -190,7 +190,7 @@ mod tests {
         }
         let put = stored(&reader);
         assert_eq!(root.len(), 1);
-        // The first number here is not the first file of its directory.
+        // The range does not start at the first file of `large/`, so the bulk load omits that directory.
         let is_large = |key: &[u8]| key.ends_with(b"large/");
         assert_eq!(put.iter().filter(|(key, _)| is_large(key)).count(), 1);
         let put: Vec<_> = put.into_iter().filter(|(key, _)| !is_large(key)).collect();

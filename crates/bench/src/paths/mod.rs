@@ -1,4 +1,4 @@
-//! The course of `hay bench paths`: the metadata of a filer, in this process and on files of its own.
+//! `hay bench paths`: benchmarks the filer's metadata engine in this process, on temporary files.
 
 mod commits;
 mod gets;
@@ -32,20 +32,20 @@ use super::store::memory;
 use crate::flags::{PathsBenchArgs, PathsPart};
 use report::{EngineReport, Lookups, PathsReport, Renamed};
 
-/// Files of the one large directory; the others are in directories of [`SMALL_DIRECTORY`].
+/// Number of files in the one large directory. The others are in directories of [`SMALL_DIRECTORY`] files.
 const LARGE_DIRECTORY: u64 = 1_000_000;
 const SMALL_DIRECTORY: u64 = 1_000;
-/// Files of the directory that is renamed. They come last, and count for nothing else.
+/// Number of files in the directory that is renamed. They are created last, in addition to `--count`.
 const RENAMED_DIRECTORY: u64 = 100_000;
-/// Commands that are applied at once, as under load.
+/// Commands applied per batch, as under load.
 pub(super) const BATCH: u64 = 64;
-/// What a path may take on disk, and one that was put while merges are under way.
+/// Disk space budgeted per bulk-loaded path, and per put while the engine is still compacting.
 const DISK_BYTES_PER_PATH: u64 = 350;
 const DISK_BYTES_PER_PUT: u64 = 2_000;
-/// So many paths are put one by one, which is timed. Those before them are [loaded](load).
+/// Number of paths written by timed, individual puts. The earlier ones are [bulk-loaded](load).
 const PUT_MAX: u64 = 200_000;
 pub(super) const TOKEN: TokenHash = TokenHash([7; 32]);
-/// Whose they are: the bits of the tenant's id.
+/// The bits of the benchmark tenant's id.
 const TENANT: u128 = 7;
 
 struct PathsBench<'a> {
@@ -57,7 +57,7 @@ struct PathsBench<'a> {
     ground: Ground,
 }
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub fn run(
     args: &PathsBenchArgs,
     out: Output,
@@ -102,7 +102,7 @@ pub(super) fn failed(error: impl std::error::Error + Send + Sync + 'static) -> S
     Stop::local(format!("{:#}", anyhow::Error::new(error)))
 }
 
-/// Makes the tenant.
+/// Creates the benchmark tenant.
 pub(super) fn begin(machine: &mut Machine, random: &SharedRandom, wall_ms: u64) -> Result<(), Stop> {
     let bootstrap = Op::Bootstrap(Bootstrap {
         tenant_name: "bench".to_owned(),
@@ -149,7 +149,7 @@ impl PathsBench<'_> {
         })
     }
 
-    /// Looks up, lists and renames paths of an engine without a log.
+    /// Measures lookups, listings and a rename on the engine, without a Raft log.
     fn engine(&self, out: Output) -> Result<EngineReport, Stop> {
         let count = self.args.count.get();
         let before = memory()?;
@@ -159,11 +159,12 @@ impl PathsBench<'_> {
         let put = count.min(PUT_MAX);
         let loaded = 0..count - put;
         self.step("paths loaded", out, || load::load(&machine, &loaded, wall_ms))?;
-        // Only now: its rows stand behind all that is loaded, and LevelDB would merge each table with theirs.
+        // Open the session only after loading. Its rows sort after all loaded ones, so LevelDB would
+        // otherwise compact every loaded table with them.
         let session = open_session(&mut machine, self.random, wall_ms)?;
         let (_, put_s) = self
             .step("the others put", out, || self.fill(&mut machine, session, loaded.end..count, path_of))?;
-        // Of the directory that is renamed.
+        // Fill the directory that will be renamed.
         self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY, |n| format!("before/{n:012}"))?;
         let snapshot = self.ground.part(VOLUMES).join("snapshot");
         std::fs::create_dir(&snapshot)?;
@@ -198,7 +199,7 @@ impl PathsBench<'_> {
         })
     }
 
-    /// Does a part of it, says how long that took, and gives the seconds.
+    /// Runs one step and prints its duration. Returns its result and the seconds taken.
     fn step<T>(
         &self,
         what: &str,
@@ -218,7 +219,7 @@ impl PathsBench<'_> {
         store::open(&dir, self.mode, cache_bytes, RealDisk::shared()).map_err(failed)
     }
 
-    /// Stores files of one chunk each, every one with a content of its own.
+    /// Stores single-chunk files with unique contents.
     fn fill(
         &self,
         machine: &mut Machine,
@@ -237,7 +238,7 @@ impl PathsBench<'_> {
         Ok(())
     }
 
-    /// Gives a directory another name. `last`: the session's last sequence.
+    /// Measures a directory rename. `last` is the session's last used sequence number.
     fn rename(&self, machine: &mut Machine, session: SessionId, last: u64) -> Result<Renamed, Stop> {
         let wall_ms = self.clock.wall_ms();
         let action = Action::Rename(Rename {
@@ -291,7 +292,7 @@ impl PathsBench<'_> {
     }
 }
 
-/// Each file of a directory and of those below it.
+/// Calls `tell` for each file in a directory tree.
 fn each_file(dir: &Path, tell: &mut dyn FnMut(&Path) -> std::io::Result<()>) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -313,7 +314,7 @@ fn bytes_below(dir: &Path) -> std::io::Result<u64> {
     Ok(bytes)
 }
 
-/// Has the page cache forget all files.
+/// Evicts all files below `dir` from the page cache.
 fn forget(dir: &Path) -> std::io::Result<()> {
     each_file(dir, &mut |path| {
         let file = std::fs::File::open(path)?;

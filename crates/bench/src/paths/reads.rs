@@ -1,4 +1,4 @@
-//! Lookups and listings, one after the other, each timed.
+//! Measures the latency of sequential lookups and listings.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use super::{LARGE_DIRECTORY, PathsBench, TOKEN, path_of};
 use crate::load::latencies;
 use crate::procfs;
 
-/// Lookups of each kind: what they read is many times as much as the engine's cache holds.
+/// Number of lookups of each kind. Together they read many times the size of the engine's cache.
 const LOOKUPS: u64 = 100_000;
-/// Of those that meet a cold disk each takes its time.
+/// Number of cold lookups, which is lower because each one reads the disk.
 pub(super) const COLD_LOOKUPS: u64 = 2_000;
 const HOT_PATHS: u64 = 200;
 const FIRST_PAGES: u64 = 100;
 
-/// Paths that are looked up: so many, each so far behind the last.
+/// A set of paths to look up: `paths` file numbers, `apart` from each other.
 #[derive(Debug, Clone, Copy)]
 struct Among {
     paths: u64,
@@ -29,25 +29,25 @@ struct Among {
 }
 
 impl PathsBench<'_> {
-    /// Lookups of few paths again and again, and of any whose rows are in the page cache.
+    /// Measures lookups of a small hot set, and of random paths whose rows are in the page cache.
     pub(super) fn warm_lookups(&self, reader: &Reader, count: u64) -> Result<(Latency, Latency), Stop> {
         let paths = HOT_PATHS.min(count);
         let few = Among { paths, apart: count / paths };
         self.lookups(reader, few, LOOKUPS / 10, self.random)?;
         let hot = self.lookups(reader, few, LOOKUPS, self.random)?;
-        // The same ones twice: where the files are larger than the memory, others would meet the disk.
+        // Warm up with the same paths. If the database exceeds memory, different ones would hit the disk.
         let (any, seed) = (Among { paths: count, apart: 1 }, self.random.u64());
         self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
         let warm = self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
         Ok((hot, warm))
     }
 
-    /// Lookups of any paths, after a start and with nothing in the page cache.
+    /// Measures lookups of random paths after a restart, with a cold page cache.
     pub(super) fn cold_lookups(&self, reader: &Reader, count: u64) -> Result<Latency, Stop> {
         self.lookups(reader, Among { paths: count, apart: 1 }, COLD_LOOKUPS, self.random)
     }
 
-    /// Looks up files, one after the other, as a GET does it.
+    /// Resolves files one at a time, as a GET does.
     fn lookups(
         &self,
         reader: &Reader,
@@ -66,7 +66,7 @@ impl PathsBench<'_> {
         })
     }
 
-    /// Listings of the large directory: its first page, and all of them.
+    /// Measures listing the large directory: its first page, and all pages.
     pub(super) fn listing(&self, reader: &Reader, count: u64) -> Result<Listing, Stop> {
         let entries = count.min(LARGE_DIRECTORY);
         let first_page = self.timed(FIRST_PAGES, || self.list(reader, String::new()).map(drop))?;
@@ -78,7 +78,7 @@ impl PathsBench<'_> {
         Ok(Listing { entries, first_page, all_pages })
     }
 
-    /// Lists a page, and says after what the next one begins.
+    /// Lists one page and returns the cursor for the next.
     fn list(&self, reader: &Reader, after: String) -> Result<String, Failure> {
         let wanted = ListQuery {
             directory: "large/".to_owned(),

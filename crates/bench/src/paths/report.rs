@@ -1,27 +1,27 @@
-//! What is reported of the metadata, for programs and for people.
+//! The report of `hay bench paths`, as JSON or text.
 
 use hay_command::Output;
 use hay_common::units::show_bytes;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// How long something took.
+/// Latency statistics of one kind of operation.
 #[derive(Debug, Clone, Serialize)]
 pub struct Latency {
-    /// Of half of them at most, in µs.
+    /// Median, in µs.
     pub p50_us: f64,
-    /// Of 99 in 100.
+    /// 99th percentile, in µs.
     pub p99_us: f64,
-    /// Of all.
+    /// Maximum, in µs.
     pub max_us: f64,
-    /// All together, in seconds.
+    /// Sum over all operations, in seconds.
     pub total_s: f64,
-    /// Calls that read a file, for each; from the page cache too.
+    /// Read system calls per operation, including page cache hits.
     pub reads: Option<f64>,
 }
 
 impl Latency {
-    /// Of times in ns.
+    /// Summarises a histogram of nanoseconds.
     pub fn of(times: &Histogram<u64>, reads: Option<u64>) -> Self {
         let us = |ns: u64| ns as f64 / 1e3;
         let count = times.len().max(1) as f64;
@@ -35,116 +35,113 @@ impl Latency {
     }
 }
 
-/// Lookups of a path with the place of its content.
+/// Latency of resolving a path to the location of its content.
 #[derive(Debug, Clone, Serialize)]
 pub struct Lookups {
-    /// Of few paths, again and again.
+    /// A few paths, looked up repeatedly.
     pub hot: Latency,
-    /// Of any, with their rows in the page cache.
+    /// Random paths whose rows are in the page cache.
     pub warm: Latency,
-    /// Of any, after a start and with nothing in the page cache.
+    /// Random paths after a restart, with a cold page cache.
     pub cold: Latency,
 }
 
-/// What a GET of a small file reads, for each of many, after a start.
+/// The average cost of a small GET after a restart.
 #[derive(Debug, Clone, Serialize)]
 pub struct Get {
-    /// Calls that read a file of the metadata: for path and copy.
+    /// Read calls on metadata files, for the path and the copy.
     pub metadata_reads: Option<f64>,
     /// Reads of the volume.
     pub needle_reads: f64,
-    /// Bytes that came from the disk for both, with what the kernel has read ahead.
+    /// Bytes read from disk for metadata and needle, including read-ahead.
     pub disk_bytes: Option<f64>,
-    /// How long both took, in µs.
+    /// Mean latency of both together, in µs.
     pub mean_us: f64,
 }
 
-/// Whole GETs: path, copy and needle.
+/// Complete GETs, which read path, copy and needle.
 #[derive(Debug, Clone, Serialize)]
 pub struct Gets {
-    /// With nothing in the page cache.
+    /// With a cold page cache.
     pub cold: Get,
-    /// With all that they read in it.
+    /// With a warm page cache.
     pub warm: Get,
 }
 
-/// Listing of one large directory.
+/// Latency of listing one large directory.
 #[derive(Debug, Clone, Serialize)]
 pub struct Listing {
-    /// What is in it.
+    /// Number of entries in the directory.
     pub entries: u64,
-    /// Its first page.
+    /// Listing the first page.
     pub first_page: Latency,
-    /// Each of its pages.
+    /// Listing each page in turn.
     pub all_pages: Latency,
 }
 
-/// A directory that got another name.
+/// Duration of a directory rename.
 #[derive(Debug, Clone, Serialize)]
 pub struct Renamed {
-    /// Files in it.
+    /// Number of files in the directory.
     pub entries: u64,
-    /// After so many seconds everybody sees the new name.
+    /// Seconds until the new name is visible.
     pub visible_s: f64,
-    /// After so many all its rows have followed.
+    /// Seconds until all rows have been moved.
     pub whole_s: f64,
 }
 
-/// Commits of a filer with its log, all of them synced. Rates are medians over alternating pairs.
+/// Synced filer commits, including the Raft log. Rates are medians over alternating pairs.
 #[derive(Debug, Clone, Serialize)]
 pub struct Commits {
-    /// Clients at once.
+    /// Number of concurrent clients.
     pub concurrency: usize,
-    /// Puts a second.
+    /// Puts per second.
     pub per_s: Option<f64>,
-    /// Commits a second of a bare RocksDB with as many threads, which syncs as many bytes.
+    /// Commits per second of a bare RocksDB with as many threads and synced bytes.
     pub rocksdb_per_s: Option<f64>,
-    /// Of both.
+    /// The filer's rate divided by RocksDB's.
     pub ratio: Option<f64>,
-    /// Commands that shared a sync of the log.
+    /// Average number of commands per log sync.
     pub commands_per_sync: f64,
-    /// Bytes of the log for each.
+    /// Log bytes per command.
     pub log_bytes: u64,
-    /// CPU time of a put in µs: that of the filer with its log and its engine, and of the clients.
+    /// CPU time per put in µs, covering the filer, its log and engine, and the clients.
     pub cpu_us: Option<f64>,
 }
 
-/// The engine with its paths.
+/// Results for the engine alone.
 #[derive(Debug, Clone, Serialize)]
 pub struct EngineReport {
-    /// Files that were stored.
+    /// Number of stored files.
     pub paths: u64,
-    /// How many in a second by the last puts, without the log.
+    /// Rate of the individual puts, without the log.
     pub inserts_per_s: f64,
-    /// How long a snapshot takes, during which nothing is applied.
+    /// Duration of a snapshot, during which no commands are applied.
     pub snapshot_s: f64,
-    /// How long a start takes.
+    /// Startup time.
     pub open_s: f64,
-    /// By how much the process has grown.
+    /// Growth of the process's memory.
     pub memory_bytes: u64,
-    /// Bytes on disk for each.
     pub disk_bytes_per_path: f64,
-    /// Lookups: path and copy of a GET.
+    /// The metadata part of a GET: path and copy.
     pub lookups: Lookups,
-    /// The same with the needle.
+    /// A complete GET, including the needle.
     pub get: Gets,
-    /// Listings.
     pub listing: Listing,
-    /// A rename.
     pub renamed: Renamed,
 }
 
-/// All of it, or the part that was asked for.
+/// The report, covering the parts that were run.
 #[derive(Debug, Clone, Serialize)]
 pub struct PathsReport {
-    /// The engine.
+    /// The engine's name.
     pub mode: &'static str,
-    /// MiB of its cache.
+    /// Size of the engine's cache, in MiB.
     pub cache_size_mb: std::num::NonZeroUsize,
-    /// What was measured without a log.
+    /// The measurements without a Raft log.
     #[serde(flatten)]
     pub engine: Option<EngineReport>,
-    /// Commits, the only figures here with a log.
+    /// The commit measurements, the only ones that include the log.
     pub commits: Vec<Commits>,
 }
 
@@ -184,7 +181,7 @@ impl EngineReport {
 }
 
 impl PathsReport {
-    /// For people.
+    /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         let Self { mode, cache_size_mb, .. } = self;
         match &self.engine {

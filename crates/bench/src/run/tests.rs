@@ -1,4 +1,4 @@
-//! The floors run for a second each, and the choices that need no server.
+//! Runs each baseline briefly, and tests the logic that needs no server.
 
 use std::future::Future;
 use std::sync::atomic::AtomicBool;
@@ -13,7 +13,7 @@ use super::*;
 use crate::sync::SyncFloor;
 use crate::{grpc, http};
 
-/// Runs `load` for a second against a server on a thread of its own.
+/// Runs `load` for one second against a server on a separate thread.
 fn against<L: Load, F>(
     size: u64,
     serve: impl FnOnce(TcpListener, bytes::Bytes) -> F + Send + 'static,
@@ -111,7 +111,8 @@ fn bench_args(flags: &[&str]) -> BenchArgs {
     BenchArgs::from_arg_matches(&command.get_matches_from(flags)).unwrap()
 }
 
-/// What `hay bench --prefix /mine` did to a server that answers its first request so.
+/// Runs `hay bench --prefix /mine` against a server whose first response is `answer`. Returns the result and
+/// the requests.
 fn refused_prefix(answer: Vec<u8>) -> (Result<Exit, Stop>, Vec<String>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let script = std::iter::once(answer).chain(std::iter::repeat_n(b"HTTP/1.1 500 No\r\n\r\n".to_vec(), 4));
@@ -128,7 +129,7 @@ fn a_directory_that_was_there_before_is_left_alone() {
     let body = br#"{"error":{"code":"is_directory","message":"directory exists already"}}"#;
     let (outcome, asked) = refused_prefix(answer("409 Conflict", "", body));
     assert_eq!((outcome.unwrap_err().exit, asked), (Exit::Usage, only_new.clone()));
-    // What is there can't be told: so nothing of it may be removed.
+    // If the directory's state is unknown, it must not be removed.
     let body = br#"{"error":{"code":"forbidden","message":"no"}}"#;
     let (outcome, asked) = refused_prefix(answer("403 Forbidden", "", body));
     assert_eq!((outcome.unwrap_err().exit, asked), (Exit::Denied, only_new));

@@ -1,4 +1,5 @@
-//! The course of `hay bench sharing`: what permissions and the audit log add to reads, and how long an import takes, on a server that runs.
+//! `hay bench sharing`: measures the overhead of permissions and auditing on reads, and the duration of an
+//! import, against a running server.
 
 mod report;
 
@@ -27,16 +28,16 @@ use super::run::address_of;
 use crate::flags::SharingBenchArgs;
 use report::{Compared, Imported, SharingReport};
 
-/// Bytes of a file that is read, and of one that is imported.
+/// Sizes of the files that are read and of those that are imported.
 const READ_BYTES: u64 = 4 << 10;
 const IMPORTED_BYTES: u64 = 16;
-/// Where they are in the tree of their tenant.
+/// Directories of these files in the owner's tree.
 const READ: &str = "objects";
 const SHARED: &str = "shared";
-/// The one user there.
+/// Name of the owning tenant's only user.
 const READER: &str = "reader";
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, Stop> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
@@ -71,23 +72,23 @@ struct Sharing<'a> {
     runtime: Runtime,
     interrupt: Interrupt,
     address: SocketAddr,
-    /// The names of both tenants.
+    /// Names of the owning tenant and the other tenant.
     owner: String,
     guest: String,
     seed: u64,
     threads: usize,
-    /// How many were made: each has a name of its own.
+    /// Number of keys created so far, used for unique names.
     keys: AtomicU64,
 }
 
-/// Whose token reads.
+/// The caller whose reads are measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reader {
-    /// A user of the tenant.
+    /// A user of the owning tenant.
     Granted,
-    /// The other tenant.
+    /// The other tenant, whose reads were already audited.
     Guest,
-    /// … who has read nothing yet.
+    /// The other tenant with a new key, so that every read writes an audit record.
     Told,
 }
 
@@ -117,7 +118,7 @@ impl Sharing<'_> {
         })
     }
 
-    /// A new key that may write, of a user or of the tenant's own.
+    /// Creates a writable key for a user, or for the tenant itself.
     async fn new_key(&self, tenant: &str, user: Option<&str>) -> Result<Token, Stop> {
         let name = format!("bench-{}", self.keys.fetch_add(1, Relaxed));
         let key = NewKey { tenant, name: &name, user, read_only: false, expires: None };
@@ -149,10 +150,10 @@ impl Sharing<'_> {
         self.slice(&load, count, Duration::MAX).map(drop)
     }
 
-    /// Reads by somebody else in turn with those by the owner.
+    /// Measures the reads of `reader`, alternating with the owner's.
     fn compare(&self, what: &str, reader: Reader, own: &Token) -> Result<Compared, Stop> {
         let count = self.args.count.get();
-        // What is read for the first time can be read so once.
+        // Only a key's first read of a file is audited, so read each file once.
         let (reads, most) = match reader {
             Reader::Told => (Reads::InTurn, count),
             Reader::Granted | Reader::Guest => (Reads::Stored { stored: count, seed: self.seed }, u64::MAX),
@@ -166,7 +167,7 @@ impl Sharing<'_> {
         let by = |token: &Token, reads| self.load(token, path, (READ_BYTES, Ask::Read(reads)));
         let token = new_token()?;
         if reader == Reader::Guest {
-            // Each file is told of now, and then not for an hour.
+            // Read every file once now, so that none is audited again for an hour.
             self.slice(&by(&token, Reads::InTurn)?, count, Duration::MAX)?;
         }
         let floor = self.load(own, READ, (READ_BYTES, Ask::Read(reads)))?;
@@ -186,7 +187,7 @@ impl Sharing<'_> {
         Ok(Compared::of(&kept))
     }
 
-    /// Has the other tenant import a folder.
+    /// Measures the other tenant's import of a directory.
     fn import(&self, own: &Token) -> Result<Imported, Stop> {
         self.store(own, SHARED, (self.args.entries.get(), IMPORTED_BYTES))?;
         let guest = self.runtime.block_on(self.new_key(&self.guest, None))?;
@@ -208,7 +209,7 @@ impl Sharing<'_> {
         })
     }
 
-    /// Removes both tenants with all that is theirs.
+    /// Deletes both tenants and their data.
     fn clean_up(&self) {
         for name in [&self.owner, &self.guest] {
             let gone = self.runtime.block_on(async {
@@ -218,7 +219,7 @@ impl Sharing<'_> {
             });
             match gone {
                 Ok(()) => {}
-                // It was never made.
+                // The tenant was never created.
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {}
                 Err(error) => self.context.out.note(format_args!(
                     "hay: tenant {name} could not be removed: {error}; run `hay tenant delete {name}`"

@@ -1,4 +1,4 @@
-//! What is reported of sharing, for programs and for people.
+//! The report of `hay bench sharing`, as JSON or text.
 
 use hay_command::Output;
 use serde::Serialize;
@@ -7,23 +7,23 @@ use crate::alternate::Kept;
 use crate::report::Pair;
 use crate::stats::{median, per};
 
-/// Reads by somebody whom the owner lets in, beside the owner's own. Medians over alternating pairs.
+/// A grantee's reads compared with the owner's. Rates are medians over alternating pairs.
 #[derive(Debug, Clone, Serialize)]
 pub struct Compared {
-    /// Reads a second.
+    /// The grantee's reads per second.
     pub per_s: Option<f64>,
-    /// The owner's.
+    /// The owner's reads per second.
     pub own_per_s: Option<f64>,
-    /// By how much there are fewer, in percent.
+    /// The grantee's loss of throughput, in percent.
     pub adds_percent: Option<f64>,
-    /// Half of them are answered within so many µs.
+    /// Median latency, in µs.
     pub p50_us: f64,
-    /// 99 in 100.
+    /// 99th percentile latency, in µs.
     pub p99_us: f64,
 }
 
 impl Compared {
-    /// Of pairs whose only floor are the owner's reads.
+    /// Summarises pairs whose only baseline is the owner's reads.
     pub fn of(kept: &Kept<()>) -> Self {
         let own = |pair: &Pair| pair.floors.first().copied().unwrap_or_default();
         let us = |quantile| kept.latency.value_at_quantile(quantile) as f64 / 1e3;
@@ -38,32 +38,30 @@ impl Compared {
     }
 }
 
-/// A folder that another tenant has imported.
+/// The result of importing a directory.
 #[derive(Debug, Clone, Serialize)]
 pub struct Imported {
-    /// Its files.
+    /// Number of imported files.
     pub files: u64,
-    /// How long that took.
     pub seconds: f64,
 }
 
-/// All of it.
+/// The complete report.
 #[derive(Debug, Clone, Serialize)]
 pub struct SharingReport {
-    /// Requests in work at once.
+    /// Number of concurrent requests.
     pub concurrency: usize,
-    /// Reads by a user whom the folder was granted to.
+    /// Reads by a user with a grant on the directory.
     pub granted: Compared,
-    /// Reads by another tenant, of which each was told before.
+    /// Reads by another tenant of files whose reads were already audited.
     pub guest: Compared,
-    /// Reads by another tenant, each with a record of its own in the audit log.
+    /// Reads by another tenant that each write an audit record.
     pub told: Compared,
-    /// An import.
     pub import: Imported,
 }
 
 impl SharingReport {
-    /// For people.
+    /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!("reads of 4 KiB, {} at once", self.concurrency))?;
         let shown = |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));

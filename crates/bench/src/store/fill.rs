@@ -1,4 +1,4 @@
-//! Storing the needles of a run, as fast as the store takes them, while the memory of the process is watched.
+//! Fills the store with needles at full speed while sampling the process's memory.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,23 +16,25 @@ use hay_volume_server::store::{NewNeedle, Store};
 use super::needles::{Needles, volume_id};
 use crate::load::LoadError;
 
-/// Batches of one volume that are under way: while one is written the others wait.
+/// Number of batches in flight per volume. One is written while the others queue.
 const UNDER_WAY: usize = 4;
-/// Bytes of a batch: of long needles there are few in one, so that what is under way is little beside the index.
+/// Target size of a batch. It keeps the memory in flight small compared with the index, even for large
+/// needles.
 const BATCH_BYTES: u64 = 256 << 10;
-/// How often the memory is looked at.
+/// Interval between memory samples.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Of fewer needles the memory says little about one: what is under way, and the threads, take theirs too.
+/// Minimum number of needles for a memory sample. With fewer, threads and batches in flight would distort the
+/// per-needle figure.
 const PEAK_FROM: u64 = 2_000_000;
 
-/// Stores one submission; all of it or an error.
+/// Appends one batch. Fails if any needle fails.
 pub async fn append(store: &Store, volume: VolumeId, needles: Vec<NewNeedle>) -> Result<(), LoadError> {
     let stored: Result<(), _> = store.append(volume, needles).await.into_iter().collect();
     stored.map_err(LoadError::local)
 }
 
-/// Stores all needles. Gives the most memory that one took at any moment beyond the `before` bytes of the process, where there
-/// are enough of them to tell. Blocks.
+/// Stores all needles. Returns the peak memory per needle above the initial `before` bytes, if there were
+/// enough needles to measure it. Blocks.
 pub fn fill(
     store: &Store,
     needles: &Needles,
@@ -44,7 +46,7 @@ pub fn fill(
     let stored = Stored { needles: AtomicU64::new(0), progress: progress.clone(), stop };
     let volumes: Vec<u32> = (0..needles.volumes).collect();
     let mut peak = None;
-    // As a server is written to: so many volumes at a time.
+    // Write to as many volumes at once as a real server does.
     let filled: Result<(), LoadError> = volumes.chunks(ACTIVE_VOLUMES_PER_CLASS).try_for_each(|active| {
         std::thread::scope(|scope| {
             let (working, over) = mpsc::channel::<()>();
@@ -53,7 +55,7 @@ pub fn fill(
                 .map(|volume| {
                     let (working, stored) = (working.clone(), &stored);
                     scope.spawn(move || {
-                        // Dropped at its end, however that comes.
+                        // Dropping this sender, even on a panic, signals that the thread has ended.
                         let _working = working;
                         feed(store, needles, *volume, stored)
                     })
@@ -62,7 +64,7 @@ pub fn fill(
             drop(working);
             while over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
                 peak = most(peak, before, stored.needles.load(Ordering::Relaxed));
-                // The store is told by the server's tasks otherwise.
+                // In a server, a background task does this.
                 store.refresh_space();
             }
             let ends = feeders.into_iter().map(|feeder| {
@@ -84,7 +86,7 @@ fn most(peak: Option<f64>, before: u64, stored: u64) -> Option<f64> {
     Some(peak.map_or(each, |peak| peak.max(each)))
 }
 
-/// What all feeders have done.
+/// Progress shared by the writer threads.
 struct Stored<'a> {
     needles: AtomicU64,
     progress: Progress,

@@ -1,4 +1,4 @@
-//! The directory of a run: it is empty before, and after.
+//! The local working directory of a run, which must be empty at the start and is cleaned up afterwards.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,19 +10,19 @@ use hay_common::limits::OPEN_FILES_WANTED;
 use hay_server::open_files;
 use rustix::fs::{Advice, fadvise, syncfs};
 
-/// Below the directory: what was filled.
+/// Subdirectory for the filled store.
 pub const VOLUMES: &str = "volumes";
-/// … and what the measuring of appends writes, gone after each.
+/// Subdirectory for the append benchmarks, removed after each one.
 pub const APPENDS: &str = "appends";
 
-/// A directory that is this run's own until it is left.
+/// A directory that this run owns until `leave` is called.
 pub struct Ground {
     dir: PathBuf,
     is_new: bool,
 }
 
 impl Ground {
-    /// Takes an empty directory, or makes one. What is opened there may have as many files open as that of a server.
+    /// Claims an empty directory, creating it if necessary. Also raises the open-file limit to a server's.
     pub fn take(dir: &Path) -> Result<Self, Stop> {
         let about = |error: io::Error| Stop::usage(format!("--dir {}: {error}", dir.display()));
         open_files::raise(OPEN_FILES_WANTED);
@@ -40,27 +40,26 @@ impl Ground {
             }
             Err(error) => return Err(about(error)),
         };
-        // Of two runs that found it empty one gets no further. What is not this run's own it never removes.
+        // If two runs both found it empty, only one gets past this, so neither removes the other's files.
         fs::create_dir(dir.join(VOLUMES)).map_err(about)?;
         Ok(Self { dir: dir.to_owned(), is_new })
     }
 
-    /// The directory itself.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// One of its parts.
+    /// The path of a subdirectory.
     pub fn part(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// Room on its disk.
+    /// Free and total space of the directory's disk.
     pub fn space(&self) -> io::Result<Space> {
         RealDisk.space(&self.dir)
     }
 
-    /// Bytes of the data files of the volumes, and of all their files.
+    /// Returns the total size of the volumes' data files, and of all their files.
     pub fn volume_bytes(&self) -> io::Result<(u64, u64)> {
         let (mut data, mut all) = (0, 0);
         for entry in fs::read_dir(self.part(VOLUMES))? {
@@ -74,7 +73,8 @@ impl Ground {
         Ok((data, all))
     }
 
-    /// Has the page cache forget the volumes. What is dirty stays: nothing writes to them any more.
+    /// Evicts the volumes from the page cache. Dirty pages would stay, but nothing writes to the volumes any
+    /// more.
     pub fn forget_volumes(&self) -> io::Result<()> {
         for entry in fs::read_dir(self.part(VOLUMES))? {
             fadvise(File::open(entry?.path())?, 0, None, Advice::DontNeed)?;
@@ -82,12 +82,12 @@ impl Ground {
         Ok(())
     }
 
-    /// Waits until the disk has all that was written: what is measured next must not pay for what came before.
+    /// Syncs the file system, so that the next measurement does not pay for earlier writes.
     pub fn settle(&self) -> io::Result<()> {
         Ok(syncfs(File::open(&self.dir)?)?)
     }
 
-    /// Removes a part, if it is there.
+    /// Removes a subdirectory if it exists.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         match fs::remove_dir_all(self.part(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -95,7 +95,7 @@ impl Ground {
         }
     }
 
-    /// Removes all that this run has made, but for the volumes where they are kept.
+    /// Removes everything that this run created, except the volumes if `keep` is set.
     pub fn leave(self, keep: bool, out: Output) {
         let removed = self.remove(APPENDS).and_then(|()| match keep {
             true => {
@@ -131,7 +131,7 @@ mod tests {
         ground.leave(true, Output::new(true));
         assert!(new.join(VOLUMES).join("1.vol").is_file());
 
-        // One that was there stays, and whatever somebody else has put into it.
+        // An existing directory is kept, along with unrelated files added to it.
         fs::remove_dir_all(new.join(VOLUMES)).unwrap();
         let ground = Ground::take(&new).unwrap();
         fs::create_dir(ground.part(APPENDS)).unwrap();

@@ -1,4 +1,4 @@
-//! What lookups read, by counting.
+//! Counts the disk reads that lookups cause.
 
 use std::pin::pin;
 
@@ -10,22 +10,22 @@ use super::needles::Needles;
 use super::reads::Reads;
 use crate::load::LoadError;
 
-/// Gets at once: what is not cached is waited for together.
+/// Number of concurrent gets, so that cache misses overlap.
 const AT_ONCE: usize = 64;
-/// Lookups of needles that are nowhere.
+/// Number of lookups of absent needles.
 const ABSENT: u64 = 1_000_000;
 
-/// What lookups cost.
+/// The read cost of lookups.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Lookups {
-    /// Reads of the disk for each needle that is there.
+    /// Disk reads per get of an existing needle.
     pub reads_per_get: f64,
-    /// Of the lookups of needles that are not there, those that read anything.
+    /// Fraction of the lookups of absent needles that read the disk.
     pub absent_read_share: f64,
 }
 
 impl Lookups {
-    /// The worse of both.
+    /// Returns the worse value of each field.
     pub fn worse(self, other: Self) -> Self {
         Self {
             reads_per_get: self.reads_per_get.max(other.reads_per_get),
@@ -34,7 +34,7 @@ impl Lookups {
     }
 }
 
-/// Gets the needles of `sample`, each compared byte for byte, and looks for some that are nowhere.
+/// Reads and verifies the needles in `sample`, then looks up absent ones.
 pub async fn look(
     store: &Store,
     needles: &Needles,
@@ -65,7 +65,7 @@ async fn get(store: &Store, needles: &Needles, number: u64) -> Result<(), LoadEr
     Ok(())
 }
 
-/// Whether a lookup of a needle that is nowhere read anything. No other may run beside it.
+/// Whether looking up an absent needle read the disk. No other lookup may run concurrently.
 async fn misleads(store: &Store, needles: &Needles, number: u64, reads: &Reads) -> Result<bool, LoadError> {
     let (volume, key, cookie) = needles.absent(number);
     let before = reads.count();

@@ -1,4 +1,4 @@
-//! The course of `hay bench store`: the store of a volume server, in this process and on files of its own.
+//! `hay bench store`: benchmarks the volume server's needle store in this process, on temporary files.
 
 mod fill;
 pub(super) mod ground;
@@ -34,14 +34,14 @@ use needles::{EPOCH, Needles, volume_id};
 use reads::{CountedDisk, Reads};
 use report::{DiskBytes, IndexBytes, Memory, StoreReport};
 
-/// More than any disk holds.
+/// Upper bound for `--needles`, more than any disk holds.
 const NEEDLES_MAX: u64 = 1 << 40;
-/// Needles that are looked up, and bytes that they take of the page cache at most.
+/// Maximum number of needles in the lookup sample, and the page cache that they may occupy.
 const SAMPLE_NEEDLES: u64 = 100_000;
 const SAMPLE_BYTES: u64 = 512 << 20;
 const PAGE_BYTES: u64 = 4096;
 
-/// One run.
+/// The state of one run.
 struct StoreBench<'a> {
     args: &'a StoreBenchArgs,
     out: Output,
@@ -50,11 +50,11 @@ struct StoreBench<'a> {
     interrupt: Interrupt,
     ground: Ground,
     needles: Needles,
-    /// So many threads ask the store, as serve requests in `hay server`.
+    /// Number of client threads, matching the workers of `hay server`.
     cpus: usize,
 }
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub fn run(
     args: &StoreBenchArgs,
     out: Output,
@@ -96,14 +96,15 @@ impl StoreBench<'_> {
         let reads = Arc::new(Reads::default());
         let disk: SharedDisk = Arc::new(CountedDisk::new(RealDisk::shared(), reads.clone()));
         let sample = needles.sample(self.sample_len());
-        // On a runtime of its own, whose threads end with it: those that waited for a cold disk would count as memory of the needles.
+        // Use a temporary runtime. Otherwise the threads that waited for cold reads would count towards the
+        // needles' memory.
         let look = |store: &Store| {
             runtime()?.block_on(lookups::look(store, needles, &sample, &reads)).map_err(Stop::from)
         };
         let each = |bytes: u64| bytes as f64 / needles.count as f64;
         let before = memory()?;
 
-        // Space zeroed ahead would be written twice, and makes no difference to what is measured here.
+        // Disable zeroing ahead, which would write the space twice without affecting these measurements.
         let store = self.open(VOLUMES, disk.clone(), Durability::Async, 0)?;
         for n in 0..needles.volumes {
             store.create(volume_id(n), EPOCH, needles.class()).map_err(failed)?;
@@ -127,13 +128,13 @@ impl StoreBench<'_> {
         let started = self.clock.monotonic();
         let store = self.open(VOLUMES, disk, Durability::Sync, 0)?;
         let open_s = (self.clock.monotonic() - started).as_secs_f64();
-        // Since before the first one was opened: what that has left behind counts against this one.
+        // Measured from before the first store was opened, so any memory that it leaked counts too.
         let sealed = (memory()?.saturating_sub(before), store.figures().sealed.index_bytes);
         reads.keep();
         let looked = looked.worse(look(&store)?);
         store.close();
         drop(store);
-        // What is timed must not pay for being counted: a get from the page cache would take some 2 % longer.
+        // Time the gets without counting reads, which would slow a cached get by about 2%.
         let store = self.open(VOLUMES, RealDisk::shared(), Durability::Sync, 0)?;
         let get = self.gets(&store, &sample, &reads.take())?;
         store.close();
@@ -160,7 +161,7 @@ impl StoreBench<'_> {
         })
     }
 
-    /// Says what the run takes, and refuses it where there is less.
+    /// Prints the disk space that the run needs, and fails if less is free.
     fn has_room(&self) -> Result<(), Stop> {
         let wanted = self.needles.disk_bytes() + speeds::appends_bytes(&self.args.pairing);
         let free = self.ground.space()?.free;
@@ -182,7 +183,7 @@ impl StoreBench<'_> {
         SAMPLE_NEEDLES.min(most.max(1)) as usize
     }
 
-    /// A store as a volume server opens it, in a part of the directory.
+    /// Opens a store in the subdirectory `part`, as a volume server would.
     fn open(
         &self,
         part: &str,
@@ -201,7 +202,7 @@ impl StoreBench<'_> {
         Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(failed)
     }
 
-    /// One slice, with the CPU of this process.
+    /// Runs one slice and measures this process's CPU time.
     fn slice<L: Load>(&self, load: &L, extent: Extent) -> Result<(Slice, Sums), Stop> {
         let cpu_s = || procfs::cpu_seconds(std::process::id());
         let before = cpu_s();
@@ -222,7 +223,7 @@ fn failed(error: StoreError) -> Stop {
     Stop::local(error.in_words())
 }
 
-/// Bytes of memory of this process, without what the allocator only keeps.
+/// This process's anonymous memory in bytes, after the allocator has released free memory.
 pub(super) fn memory() -> Result<u64, Stop> {
     allocator::trim();
     process::anonymous_bytes_counted().ok_or_else(|| {

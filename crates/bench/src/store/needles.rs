@@ -1,4 +1,5 @@
-//! The needles of a run. From the number of one follow its name, its data and its volume, so that none of it is remembered.
+//! Generates a run's needles. Each needle's key, data and volume are derived from its number, so nothing has
+//! to be kept in memory.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -17,30 +18,30 @@ use crate::content::{Contents, Verifier, mix};
 
 /// The epoch of all volumes.
 pub const EPOCH: Epoch = Epoch(1);
-/// Records are padded to a multiple of 8: needles of so many lengths, each one byte shorter than the last, have all paddings.
+/// Number of consecutive needle lengths used. Records are padded to a multiple of 8, so this covers every
+/// padding.
 const LENGTHS: u32 = 8;
-/// Numbers from here on are of needles that are nowhere.
+/// Needles with numbers from here on are never stored.
 const ABSENT_FROM: u64 = 1 << 63;
 
-/// Needles 0 to `count`, which fill one volume after the other.
+/// Needles `0..count`, assigned to the volumes in consecutive ranges.
 pub struct Needles {
     seed: u64,
-    /// Bytes of the longest.
+    /// Size of the largest needles, in bytes.
     pub size: u32,
-    /// How many.
     pub count: u64,
-    /// In how many volumes.
+    /// Number of volumes.
     pub volumes: u32,
     per_volume: u64,
-    /// Of each length.
+    /// One content generator per length.
     contents: Vec<Contents>,
 }
 
 impl Needles {
-    /// `size`: bytes of the longest.
+    /// `size` is the size of the largest needles, in bytes.
     pub fn new(seed: u64, count: u64, size: u32) -> Self {
         let volume_bytes = VOLUME_BYTES_MAX / 100 * VOLUME_FULL_PERCENT;
-        // A server has so many volumes at once, however little is in them.
+        // A server keeps this many volumes active, however little they hold.
         let volumes = (count * record_len(size)).div_ceil(volume_bytes).max(ACTIVE_VOLUMES_PER_CLASS as u64);
         let lengths = (0..LENGTHS).map(|shorter| length(size, shorter));
         Self {
@@ -53,43 +54,43 @@ impl Needles {
         }
     }
 
-    /// Which volumes take such needles.
+    /// The size class of the volumes for these needles.
     pub fn class(&self) -> SizeClass {
         if self.size as usize <= SMALL_CONTENT_BYTES_MAX { SizeClass::Small } else { SizeClass::Large }
     }
 
-    /// Bytes of all their data.
+    /// Total size of the needles' data.
     pub fn data_bytes(&self) -> u64 {
         let lengths = u64::from(LENGTHS);
         let of_length = |n: u32| self.count / lengths + u64::from(u64::from(n) < self.count % lengths);
         (0..LENGTHS).map(|n| of_length(n) * u64::from(length(self.size, n))).sum()
     }
 
-    /// Bytes that they take on disk at most, while a checkpoint replaces the one before.
+    /// Upper bound on disk usage, including a second checkpoint while one is being replaced.
     pub fn disk_bytes(&self) -> u64 {
         let checkpoints = 2 * Checkpoint::len_of(usize::try_from(self.count).unwrap_or(usize::MAX));
         self.count * (record_len(self.size) + HEADER_BYTES as u64) + checkpoints
     }
 
-    /// The numbers of those in the `n`th volume.
+    /// The numbers of the needles in the `n`th volume.
     pub fn of_volume(&self, n: u32) -> Range<u64> {
         let start = u64::from(n) * self.per_volume;
         start.min(self.count)..(start + self.per_volume).min(self.count)
     }
 
-    /// Where a needle is.
+    /// The volume that holds a needle.
     pub fn volume(&self, number: u64) -> VolumeId {
         volume_id((number / self.per_volume) as u32)
     }
 
-    /// What it is called.
+    /// A needle's key and cookie.
     pub fn name(&self, number: u64) -> (NeedleKey, Cookie) {
         let high = mix(self.seed ^ mix(number));
         let low = mix(high);
         (NeedleKey(u128::from(high) << 64 | u128::from(low)), Cookie(mix(low) as u32))
     }
 
-    /// The name of a needle that is nowhere, and a volume to look for it in.
+    /// The key and cookie of an absent needle, and a volume to look it up in.
     pub fn absent(&self, number: u64) -> (VolumeId, NeedleKey, Cookie) {
         let (key, cookie) = self.name(ABSENT_FROM + number);
         (self.volume(number % self.count), key, cookie)
@@ -99,25 +100,25 @@ impl Needles {
         self.contents.get((number % u64::from(LENGTHS)) as usize)
     }
 
-    /// A needle to be stored.
+    /// Generates a needle for appending.
     pub fn needle(&self, number: u64) -> Result<NewNeedle, AppendError> {
         let data = self.contents(number).map(|contents| contents.whole(number));
         self.needle_of(number, data.unwrap_or_default())
     }
 
-    /// One with data of the caller's.
+    /// Builds a needle with the given data.
     pub fn needle_of(&self, number: u64, data: Bytes) -> Result<NewNeedle, AppendError> {
         let (key, cookie) = self.name(number);
         NewNeedle::new(EPOCH, key, cookie, 0, vec![data], None)
     }
 
-    /// Says whether what is read is this needle's.
+    /// Returns a verifier for a needle's data.
     pub fn verifier(&self, number: u64) -> Option<Verifier> {
         self.contents(number).map(|contents| contents.verifier(number))
     }
 
-    /// Needles here and there, `count` at most, in no order that a cache would like. No two are in one page of the disk: who reads one has
-    /// not fetched another.
+    /// Picks up to `count` needles in random order. No two share a disk page, so reading one never caches
+    /// another.
     pub fn sample(&self, count: usize) -> Vec<u64> {
         let apart = (2 * PAGE_BYTES).div_ceil(record_len(self.size));
         let places = self.count.div_ceil(apart);

@@ -1,4 +1,4 @@
-//! The real disk, with its reads counted: what is said of reads is not taken from those who should be measured.
+//! A disk wrapper that counts reads, so that the benchmark need not trust the store's own counters.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,17 +9,14 @@ use std::time::Duration;
 use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, SharedDisk, Space};
 use parking_lot::Mutex;
 
-/// One read: it can be done again without the store.
+/// A recorded read, which can be replayed without the store.
 pub struct Read {
-    /// Of which file.
     pub file: Arc<dyn DiskFile>,
-    /// From where.
     pub offset: u64,
-    /// So many bytes.
     pub len: usize,
 }
 
-/// All reads through a [`CountedDisk`].
+/// Counts, and optionally records, the reads through a [`CountedDisk`].
 #[derive(Default)]
 pub struct Reads {
     count: AtomicU64,
@@ -28,17 +25,17 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// How many there were.
+    /// Number of reads so far.
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Each one from now on is kept, until they are taken.
+    /// Starts recording reads.
     pub fn keep(&self) {
         self.is_kept.store(true, Ordering::Relaxed);
     }
 
-    /// Those that were kept.
+    /// Returns and clears the recorded reads.
     pub fn take(&self) -> Vec<Read> {
         std::mem::take(&mut self.kept.lock())
     }
@@ -58,7 +55,6 @@ pub struct CountedDisk {
 }
 
 impl CountedDisk {
-    /// Around `disk`.
     pub fn new(disk: SharedDisk, reads: Arc<Reads>) -> Self {
         Self { disk, reads }
     }
@@ -119,7 +115,7 @@ impl DiskFile for CountedFile {
 
     fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         let read = self.file.try_read_cached(buf, offset)?;
-        // Where not all of it is in the page cache the store reads it by the other call, which counts.
+        // After a partial cache hit, the store falls back to `read_at`, which counts the read.
         if read == Some(buf.len()) {
             self.reads.saw(&self.file, offset, buf.len());
         }

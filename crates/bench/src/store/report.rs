@@ -1,4 +1,4 @@
-//! What is reported of the store, for programs and for people.
+//! The report of `hay bench store`, as JSON or text.
 
 use hay_command::Output;
 use hay_common::model::Durability;
@@ -7,48 +7,49 @@ use serde::Serialize;
 
 use crate::report::ModeReport;
 
-/// By how much the process has grown for each needle, in bytes.
+/// Growth of the process's memory per needle, in bytes.
 #[derive(Debug, Clone, Serialize)]
 pub struct Memory {
-    /// In volumes that take needles.
+    /// With writable volumes.
     pub writable: f64,
-    /// In sealed ones.
+    /// With sealed volumes.
     pub sealed: f64,
-    /// The most at any moment while they were filled; of few needles it says nothing, and is left out.
+    /// The peak while filling. Omitted if there were too few needles to measure it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peak: Option<f64>,
 }
 
-/// Bytes of the indexes by layout for each needle: what a server tells as `hay_volume_index_bytes` over `hay_volume_needles`.
+/// Index bytes per needle as the store computes them: `hay_volume_index_bytes` divided by
+/// `hay_volume_needles`.
 #[derive(Debug, Clone, Serialize)]
 pub struct IndexBytes {
-    /// In volumes that take needles.
+    /// With writable volumes.
     pub writable: f64,
-    /// In sealed ones.
+    /// With sealed volumes.
     pub sealed: f64,
 }
 
-/// Bytes on disk for each needle beyond its data.
+/// Disk overhead per needle, in bytes.
 #[derive(Debug, Clone, Serialize)]
 pub struct DiskBytes {
-    /// Of the data files.
+    /// In the data files.
     pub record: f64,
-    /// Of all files.
+    /// In all files, including the index.
     pub with_index: f64,
 }
 
-/// Where gets find what they read.
+/// Where gets read their data from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// In the page cache.
+    /// A warm page cache.
     Cache,
-    /// Not there.
+    /// The disk, with a cold page cache.
     Disk,
 }
 
 impl Source {
-    /// In words.
+    /// The name for text output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cache => "page cache",
@@ -57,66 +58,60 @@ impl Source {
     }
 }
 
-/// One measuring of gets.
+/// The results of one get benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub struct GetReport {
-    /// From where.
     pub source: Source,
-    /// So many at once.
+    /// Number of concurrent callers.
     pub concurrency: usize,
-    /// The CPU is that of the whole process.
+    /// CPU time covers the entire process.
     #[serde(flatten)]
     pub figures: ModeReport,
 }
 
-/// One measuring of appends.
+/// The results of one append benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub struct AppendReport {
-    /// What an answer means.
     pub durability: Durability,
-    /// So many at once …
+    /// Number of concurrent callers.
     pub concurrency: usize,
-    /// … with so many needles each.
+    /// Batch size of each append.
     pub needles_per_append: u64,
-    /// Of appends, not of needles.
+    /// Rates and latencies count appends, not needles.
     #[serde(flatten)]
     pub figures: ModeReport,
 }
 
-/// The whole run.
+/// The complete report.
 #[derive(Debug, Clone, Serialize)]
 pub struct StoreReport {
-    /// How many were stored.
+    /// Number of stored needles.
     pub needles: u64,
-    /// In how many volumes.
+    /// Number of volumes.
     pub volumes: u32,
-    /// Bytes of the longest.
+    /// Size of the largest needles.
     pub size_bytes: u64,
-    /// Needles a second while the volumes were filled.
+    /// Needles per second while filling the volumes.
     pub filled_per_s: f64,
-    /// Memory.
     pub memory_bytes_per_needle: Memory,
-    /// What of it the indexes say of themselves.
+    /// The part of that memory that the indexes account for.
     pub index_bytes_per_needle: IndexBytes,
-    /// Disk.
     pub disk_bytes_per_needle: DiskBytes,
-    /// Reads of the disk for each get.
+    /// Disk reads per get.
     pub reads_per_get: f64,
-    /// Of the lookups of needles that are not there, those that read anything.
+    /// Fraction of the lookups of absent needles that read the disk.
     pub absent_read_share: f64,
-    /// Seconds to open all volumes, with nothing in the page cache.
+    /// Seconds to open all volumes with a cold page cache.
     pub open_s: f64,
-    /// Appends.
     pub append: Vec<AppendReport>,
-    /// Gets.
     pub get: Vec<GetReport>,
-    /// Threads that ask the store.
+    /// Number of threads that call the store.
     pub client_threads: usize,
-    /// CPUs of the machine.
+    /// Number of CPUs on the machine.
     pub cpus: usize,
 }
 
-/// As it is written on the command line.
+/// The value's spelling on the command line.
 pub fn shown(durability: Durability) -> &'static str {
     match durability {
         Durability::Sync => "sync",
@@ -125,7 +120,7 @@ pub fn shown(durability: Durability) -> &'static str {
 }
 
 impl StoreReport {
-    /// For people.
+    /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         let (memory, index, disk) =
             (&self.memory_bytes_per_needle, &self.index_bytes_per_needle, &self.disk_bytes_per_needle);
@@ -169,7 +164,7 @@ impl StoreReport {
     }
 }
 
-/// A line of the table.
+/// Formats one line of the table.
 fn line(cells: [&str; 9]) -> String {
     let [what, callers, rate, p50, p99, floor, ratio, steal, pairs] = cells;
     format!(
@@ -177,7 +172,7 @@ fn line(cells: [&str; 9]) -> String {
     )
 }
 
-/// `needles`: of one operation.
+/// Formats one result. `needles` is the number of needles per operation.
 fn row(what: &str, concurrency: usize, needles: u64, figures: &ModeReport) -> String {
     let each = needles as f64;
     let number = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));

@@ -1,4 +1,4 @@
-//! How fast the store is, against its floors.
+//! Measures the store's get and append throughput against its baselines.
 
 use std::time::Duration;
 
@@ -26,38 +26,39 @@ use crate::report::{FloorSums, ModeReport, Sums, mode_report};
 use crate::stats::add;
 use crate::sync::{self, SyncFloor};
 
-/// Callers at once.
+/// Numbers of concurrent callers to measure.
 const CONCURRENCIES: [usize; 3] = [1, 16, 64];
-/// A lone caller brings so many needles at a time, or fewer that have so many bytes together.
+/// Limits of a single caller's batch, in needles and in bytes.
 const BATCH_NEEDLES: u64 = 64;
 const BATCH_BYTES: u64 = 1 << 20;
-/// Bytes that one measuring of appends may write. They are removed before the next.
+/// Maximum bytes that one append benchmark writes. They are deleted before the next.
 const APPENDS_BYTES_MAX: u64 = 4 << 30;
-/// No disk here takes more in a second.
+/// An upper bound on disk throughput, for budgeting space.
 const BYTES_PER_S_MAX: f64 = 2e9;
 
-/// Slices of appends, and the bytes that each may write. As many pairs again may be repeated, twice.
+/// Returns the maximum number of append slices and the byte limit of each. Repeats can triple the number of
+/// pairs.
 fn slices(pairing: &PairArgs) -> (u64, u64) {
     let slices = 3 * u64::from(pairing.pairs);
     let fastest = (pairing.slice.as_secs_f64() * BYTES_PER_S_MAX) as u64;
     (slices, fastest.min(APPENDS_BYTES_MAX / slices))
 }
 
-/// Bytes that the measuring of appends takes on disk at most, its floor's file included.
+/// Upper bound on the disk space of an append benchmark, including the baseline's file.
 pub fn appends_bytes(pairing: &PairArgs) -> u64 {
     let (slices, bytes) = slices(pairing);
     slices * bytes + 2 * ZERO_AHEAD_BYTES + sync::FILE_BYTES_MAX
 }
 
-/// The needle of a list whose turn it is: all come before one comes again.
+/// Picks an item from `list` in round-robin order.
 fn turn<T>(list: &[T], number: u64) -> Option<&T> {
     list.get((number % (list.len() as u64).max(1)) as usize)
 }
 
-/// Gets the needles of a sample.
+/// A load that reads the sampled needles.
 struct Gets<'a> {
     store: &'a Store,
-    /// Where they are and what they are called, which whoever asks a store knows. Made before: it is none of the store's work.
+    /// Each needle's volume, key and cookie, precomputed because a real caller already knows them.
     names: Vec<(VolumeId, NeedleKey, Cookie)>,
 }
 
@@ -74,7 +75,7 @@ impl Load for Gets<'_> {
     }
 }
 
-/// Reads the same bytes without the store.
+/// The baseline for gets, which reads the same bytes without the store.
 struct Preads<'a>(&'a [Read]);
 
 impl Load for Preads<'_> {
@@ -91,7 +92,7 @@ impl Load for Preads<'_> {
     }
 }
 
-/// Appends new needles.
+/// A load that appends new needles.
 struct Appends<'a> {
     store: &'a Store,
     needles: &'a Needles,
@@ -115,7 +116,7 @@ impl Load for Appends<'_> {
 }
 
 impl StoreBench<'_> {
-    /// Gets of the sampled needles; `reads` are those that they take.
+    /// Measures gets of the sampled needles. `reads` are the disk reads that they cause.
     pub fn gets(&self, store: &Store, sample: &[u64], reads: &[Read]) -> Result<Vec<GetReport>, Stop> {
         let name = |number: &u64| {
             let (key, cookie) = self.needles.name(*number);
@@ -139,7 +140,7 @@ impl StoreBench<'_> {
         source: Source,
         concurrency: usize,
     ) -> Result<ModeReport, Stop> {
-        // What was read once is in the page cache from then on.
+        // A cold slice may read each needle only once, because it is cached afterwards.
         let (count_max, preading) = match source {
             Source::Cache => (u64::MAX, self.cpus),
             Source::Disk => (gets.names.len() as u64, concurrency),
@@ -165,7 +166,7 @@ impl StoreBench<'_> {
         )
     }
 
-    /// Appends, synced and not.
+    /// Measures appends, with and without sync.
     pub fn appends(&self) -> Result<Vec<AppendReport>, Stop> {
         let mut reports = Vec::new();
         for durability in [Durability::Sync, Durability::Async] {
@@ -176,7 +177,7 @@ impl StoreBench<'_> {
         Ok(reports)
     }
 
-    /// On a store of its own, which is removed.
+    /// Measures one configuration on a temporary store.
     fn append(&self, durability: Durability, concurrency: usize) -> Result<AppendReport, Stop> {
         let record_bytes = record_len(self.needles.size);
         let batch = match concurrency {
@@ -215,7 +216,7 @@ impl StoreBench<'_> {
         Ok(AppendReport { durability, concurrency, needles_per_append: batch, figures })
     }
 
-    /// Pairs of `work` and `floor`; the latter gives its operations, their rate, and its CPU seconds.
+    /// Runs pairs of `work` and `floor`. `floor` returns its operation count, rate and CPU seconds.
     fn pairs(
         &self,
         what: &str,
@@ -227,7 +228,7 @@ impl StoreBench<'_> {
         let PairArgs { pairs, slice } = self.args.pairing;
         let alternation = Alternation { what, floors: &[sums.name], slice, shown: ops, out: self.out };
         let kept = alternation.run(
-            // Slices end by their time.
+            // No operation quota: slices are limited by time.
             Course::new(pairs, 0),
             |_, time| work(time),
             |time| {
