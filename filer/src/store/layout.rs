@@ -1,15 +1,16 @@
-//! The filer's directory: which database in it is the one in use, and how another takes its place.
+//! The layout of a filer's directory: which database is current, and how it is replaced.
 //!
 //! ```text
-//! DIR/current      the name of the database in use and its engine (none: RocksDB), replaced atomically
+//! DIR/current      name and engine (default: RocksDB) of the current database, replaced atomically
 //! DIR/state-1/     the database
-//! DIR/raft/        the replicated log (the consensus's own)
-//! DIR/in-postgres  there while the metadata is in a database, and what else is here is not to be used
-//! DIR/moved        the number of the last move to or from a database, which notes the same
+//! DIR/raft/        the Raft log, owned by the consensus crate
+//! DIR/in-postgres  exists while the metadata is in PostgreSQL and the other files are inactive
+//! DIR/moved        id of the last move to or from PostgreSQL, which records the same id
 //! ```
 //!
-//! A snapshot that arrives is copied into `state-(n+1)`, completed and synced there, and only then named in `current`:
-//! a crash leaves the old state or the new one. What `current` does not name is left over and removed at the next start.
+//! An incoming snapshot is copied to `state-(n+1)`, completed and synced, and only then named in `current`. A
+//! crash thus leaves either the old or the new state. Databases that `current` does not name are removed at
+//! the next start.
 
 use std::fs::{self, File};
 use std::io;
@@ -23,41 +24,38 @@ use super::engine::PathIndexMode;
 const CURRENT: &str = "current";
 const STATE: &str = "state-";
 const RAFT: &str = "raft";
-/// Says of what the copy is made that a conversion makes.
+/// File that identifies the source and target of an engine conversion in progress.
 const CONVERTING: &str = "converting";
-/// Says that the metadata is not here.
+/// Marker file for metadata that is in PostgreSQL.
 const IN_POSTGRES: &str = "in-postgres";
-/// Says by which move it came or went.
+/// File with the id of the last move to or from PostgreSQL.
 const MOVED: &str = "moved";
 
-/// Why the directory can't be used.
+/// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
-    /// The disk said no.
+    /// An I/O error.
     #[error("{what} {path}", path = path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// To what.
         path: PathBuf,
-        /// The disk's own words.
         #[source]
         source: io::Error,
     },
-    /// `current` does not name a database.
+    /// `current` or `moved` has invalid contents.
     #[error("{path} is damaged: it names {found:?}. Nothing was changed; restore the directory from a backup", path = path.display())]
     Corrupt {
-        /// The file.
         path: PathBuf,
-        /// What it holds.
+        /// The file's contents.
         found: String,
     },
-    /// `current` is gone, but not what it stood for.
+    /// `current` is missing, although the directory has been in use.
     #[error("{path} is missing, but {what} is there. Nothing was changed; restore the file or the directory from a backup", path = path.display())]
     Lost {
-        /// The file.
+        /// The path of `current`.
         path: PathBuf,
-        /// What is there.
+        /// A description of the state that was found.
         what: String,
     },
 }
@@ -66,7 +64,7 @@ fn failed<'p>(what: &'static str, path: &'p Path) -> impl FnOnce(io::Error) -> L
     move |source| LayoutError::Io { what, path: path.to_owned(), source }
 }
 
-/// What a small file says; `None` where it is not there.
+/// Reads up to 64 bytes of a text file. Returns `None` if the file does not exist.
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, LayoutError> {
     let Some(len) = disk.file_len(path).map_err(failed("stat", path))? else { return Ok(None) };
     let mut bytes = vec![0; usize::try_from(len.min(64)).unwrap_or(64)];
@@ -75,7 +73,7 @@ fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, LayoutError
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// The filer's directory.
+/// The paths and marker files of a filer's directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
     dir: PathBuf,
@@ -90,18 +88,18 @@ impl Layout {
         self.dir.join(format!("{STATE}{number}"))
     }
 
-    /// Where a conversion notes what it copies.
+    /// Returns the path of the file that identifies a conversion in progress.
     pub fn sign(&self) -> PathBuf {
         self.dir.join(CONVERTING)
     }
 
-    /// Whether the metadata is in a database.
+    /// Returns true if the directory is marked inactive in favour of PostgreSQL.
     pub fn is_in_postgres(&self, disk: &dyn Disk) -> Result<bool, LayoutError> {
         let path = self.dir.join(IN_POSTGRES);
         Ok(disk.file_len(&path).map_err(failed("stat", &path))?.is_some())
     }
 
-    /// Says that the metadata is in a database from now on, durably, or that it is here again.
+    /// Durably creates or removes the `in-postgres` marker.
     pub fn set_in_postgres(&self, disk: &dyn Disk, is_there: bool) -> Result<(), LayoutError> {
         let path = self.dir.join(IN_POSTGRES);
         if is_there {
@@ -113,7 +111,7 @@ impl Layout {
         disk.sync_dir(&self.dir).map_err(failed("sync", &self.dir))
     }
 
-    /// The last move of the metadata between here and a database; `None` before the first.
+    /// Returns the id of the last move to or from PostgreSQL, if there was one.
     pub fn moved(&self, disk: &dyn Disk) -> Result<Option<Uuid>, LayoutError> {
         let path = self.dir.join(MOVED);
         let Some(text) = read_text(disk, &path)? else { return Ok(None) };
@@ -123,13 +121,13 @@ impl Layout {
         }
     }
 
-    /// Notes a move, durably.
+    /// Durably records a move id.
     pub fn set_moved(&self, disk: &dyn Disk, id: Uuid) -> Result<(), LayoutError> {
         let path = self.dir.join(MOVED);
         atomic_publish(disk, &path, format!("{id}\n").as_bytes()).map_err(failed("write", &path))
     }
 
-    /// Puts all metadata that is here into a directory of its own, where nobody looks.
+    /// Moves all local metadata to a new `before-postgres-N` subdirectory, which is never read.
     pub fn set_aside(&self, disk: &dyn Disk) -> Result<(), LayoutError> {
         let mut there = vec![self.dir.join(CURRENT), self.dir.join(RAFT)];
         there.extend(self.states(disk)?.into_iter().map(|number| self.state(number)));
@@ -147,7 +145,7 @@ impl Layout {
         disk.sync_dir(&self.dir).map_err(failed("sync", &self.dir))
     }
 
-    /// Keeps filers away; `None` where one is at work.
+    /// Takes the lock that a running filer holds. Returns `None` if it is already held.
     pub fn lock(&self, disk: &dyn Disk) -> Result<Option<Box<dyn DirLock>>, LayoutError> {
         let dir = self.dir.join(RAFT);
         let path = dir.join("lock");
@@ -158,7 +156,7 @@ impl Layout {
         }
     }
 
-    /// The number of the database in use and its engine, or `None` in a new directory.
+    /// Returns the number and engine of the current database, or `None` in a new directory.
     pub fn current(&self, disk: &dyn Disk) -> Result<Option<(u64, PathIndexMode)>, LayoutError> {
         let path = self.dir.join(CURRENT);
         let Some(text) = read_text(disk, &path)? else { return Ok(None) };
@@ -170,37 +168,37 @@ impl Layout {
         }
     }
 
-    /// Makes `number` the database in use, durably. Its own files have to be durable already.
+    /// Durably makes `number` the current database. Its files must already be durable.
     pub fn publish(&self, disk: &dyn Disk, number: u64, mode: PathIndexMode) -> Result<(), LayoutError> {
         disk.sync_dir(&self.dir).map_err(failed("sync", &self.dir))?;
         let path = self.dir.join(CURRENT);
         let text = match mode {
-            // As it was before there were others.
+            // The format from before other engines existed.
             PathIndexMode::RocksDb => format!("{STATE}{number}\n"),
             other => format!("{STATE}{number} {other}\n"),
         };
         atomic_publish(disk, &path, text.as_bytes()).map_err(failed("replace", &path))
     }
 
-    /// The numbers of all databases.
+    /// Returns the numbers of all databases in the directory.
     pub fn states(&self, disk: &dyn Disk) -> Result<Vec<u64>, LayoutError> {
         let names = disk.read_dir(&self.dir).map_err(failed("list", &self.dir))?;
         let number = |name: &PathBuf| name.to_str()?.strip_prefix(STATE)?.parse().ok();
         Ok(names.iter().filter_map(number).collect())
     }
 
-    /// Whether a replicated log is there.
+    /// Returns true if the Raft log's directory exists.
     pub fn has_log(&self, disk: &dyn Disk) -> Result<bool, LayoutError> {
         let path = self.dir.join(RAFT);
         Ok(disk.file_len(&path).map_err(failed("stat", &path))?.is_some())
     }
 
-    /// The error for a directory that holds `what`, but not `current`.
+    /// Returns the error for a directory that holds `what` but lacks `current`.
     pub fn lost(&self, what: &str) -> LayoutError {
         LayoutError::Lost { path: self.dir.join(CURRENT), what: what.to_owned() }
     }
 
-    /// Renames a database so that it is never touched again.
+    /// Quarantines a database by renaming it, so that it is never opened or removed.
     pub fn move_aside(&self, disk: &dyn Disk, number: u64) -> Result<(), LayoutError> {
         let path = self.state(number);
         let mut names = (0u32..).map(|n| self.dir.join(format!("unused-{STATE}{number}-{n}")));
@@ -208,7 +206,7 @@ impl Layout {
         disk.rename(&path, &aside).map_err(failed("move aside", &path))
     }
 
-    /// Removes databases that a crash or a conversion left behind.
+    /// Removes all databases except `keep`. They are left by a crash, a conversion or an installed snapshot.
     pub fn remove_leftovers(&self, disk: &dyn Disk, keep: u64) -> Result<(), LayoutError> {
         for number in self.states(disk)?.into_iter().filter(|number| *number != keep) {
             let path = self.state(number);
@@ -223,7 +221,7 @@ impl Layout {
     }
 }
 
-/// Copies a database. Tables never change and are linked where that can be; the rest is copied.
+/// Copies and syncs a database. Table files are immutable, so they are hard-linked where possible.
 pub(super) fn copy_database(from: &Path, to: &Path) -> Result<(), LayoutError> {
     fs::create_dir(to).map_err(failed("create", to))?;
     for entry in fs::read_dir(from).map_err(failed("list", from))? {
@@ -239,7 +237,7 @@ pub(super) fn copy_database(from: &Path, to: &Path) -> Result<(), LayoutError> {
     sync_tree(to)
 }
 
-/// Makes the files of a directory durable, and the directory.
+/// Syncs a directory and everything in it.
 pub(super) fn sync_tree(dir: &Path) -> Result<(), LayoutError> {
     for entry in fs::read_dir(dir).map_err(failed("list", dir))? {
         let path = entry.map_err(failed("list", dir))?.path();

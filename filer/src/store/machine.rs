@@ -1,4 +1,4 @@
-//! The state machine behind the replicated log: commands in, one RocksDB write out.
+//! The Raft state machine. It applies a batch of commands as one atomic engine write.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use super::engine::{Changes, Database, EngineError, InOrder, PathIndexMode, copy
 use super::layout::{LayoutError, copy_database, sync_tree};
 use super::{OpenStoreError, Shared, check_format};
 
-/// Where a snapshot's database lies in the snapshot's directory. Members of a group may have different engines.
+/// Returns the subdirectory of a snapshot that holds its database. The name identifies the engine, which may
+/// differ between members.
 pub(super) fn snapshot_of(mode: PathIndexMode) -> &'static str {
     match mode {
         PathIndexMode::Memory => "memory",
@@ -28,13 +29,13 @@ pub(super) fn snapshot_of(mode: PathIndexMode) -> &'static str {
     }
 }
 
-/// The one writer of the metadata.
+/// The single writer of the metadata.
 pub struct Machine {
     shared: Arc<Shared>,
     hot: HotRows,
-    /// The newest version of what commands do that is known.
+    /// The highest state-machine version that this filer supports.
     known: u8,
-    /// Of the last commands: see [`StateMachine::rest`].
+    /// The last batch and its changes, kept for deferred processing in [`StateMachine::rest`].
     last: Option<(Vec<Proposal>, Changes)>,
 }
 
@@ -43,7 +44,7 @@ impl Machine {
         Self { shared, hot: HotRows::default(), known: STATE_VERSION, last: None }
     }
 
-    /// As that of a program that knows versions up to `known` of what commands do.
+    /// Makes the machine behave like a release that supports state-machine versions up to `known`.
     pub(crate) fn knowing(self, known: u8) -> Self {
         Self { known, ..self }
     }
@@ -78,7 +79,8 @@ fn decode(error: DecodeRowError) -> StateError {
     }
 }
 
-/// The log has checksums of its own: what comes from there is what somebody wrote.
+/// Converts a command decoding error. The log has its own checksums, so an undecodable command comes from a
+/// newer release, not from corruption.
 fn unknown(error: DecodeRowError) -> StateError {
     match error {
         DecodeRowError::Damaged { .. } => StateError::Corrupt(
@@ -98,7 +100,8 @@ fn layout(error: LayoutError) -> StateError {
     }
 }
 
-/// Has the engine asked once for all rows that the commands will look for: one by one, each of these questions passes through all its files.
+/// Prefetches the rows that the commands will read, in one engine call. Each separate lookup would pass
+/// through all of the engine's files.
 fn look_ahead(batch: &Batch<'_>, proposals: &[Proposal]) -> Result<(), RowsError> {
     let mut wanted = Vec::new();
     for proposal in proposals {
@@ -111,7 +114,7 @@ fn look_ahead(batch: &Batch<'_>, proposals: &[Proposal]) -> Result<(), RowsError
         let Some(tenant) = tenant else { continue };
         ahead::of_action(&command.action, tenant, &mut wanted);
         ahead::of_copies(&command.action, &mut wanted);
-        // It is looked whether one that comes behind later ones has come before.
+        // A command that arrives after later ones may be a duplicate, so its stored reply will be looked up.
         let session = read::<SessionRow>(batch, &keys::session(command.session))?;
         if session.is_some_and(|session| command.sequence <= session.highest) {
             wanted.push(keys::answer(command.session, command.sequence));
@@ -134,7 +137,8 @@ impl StateMachine for Machine {
         let proposals = commands.iter().map(|command| Proposal::decode(command).map_err(unknown));
         let proposals: Vec<Proposal> = proposals.collect::<Result<_, _>>()?;
         if self.shared.mode == PathIndexMode::RocksDb {
-            // In a batch of its own: the few rows that one keeps decoded are those that its commands change.
+            // Use a separate `Batch`. A batch keeps only a few rows decoded, and those should be the ones
+            // that its commands change.
             look_ahead(&Batch::over(&base), &proposals).map_err(rows)?;
         }
         for proposal in &proposals {
@@ -144,10 +148,10 @@ impl StateMachine for Machine {
         let mut changes = batch.into_changes();
         changes.insert(keys::applied(), Some(applied.to_vec()));
         drop(base);
-        // Before any answer leaves: whoever asks after a token was revoked finds it revoked.
+        // Invalidate before any reply is sent, so that a request after a revocation sees it.
         let shut = self.shared.known.shut(changes.keys());
         if let Err(error) = db.write(&changes) {
-            // Whether it is there is not known: nothing that was at hand may be believed.
+            // The write may or may not have happened, so no cached row can be trusted.
             self.hot.clear();
             return Err(engine(error));
         }
@@ -169,7 +173,7 @@ impl StateMachine for Machine {
 
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
         let db = self.shared.db();
-        // Not left to the copying, which may decide by itself whether it flushes: the log is purged below this.
+        // Flush explicitly, because the copy may choose not to, and the log is purged below this snapshot.
         db.flush().map_err(engine)?;
         db.copy_to(&dir.join(snapshot_of(self.shared.mode))).map_err(engine)?;
         sync_tree(dir).map_err(layout)
@@ -180,7 +184,7 @@ impl StateMachine for Machine {
         self.hot.clear();
         let shared = &self.shared;
         let before = *shared.number.lock();
-        // Of an earlier try, or of a database that queries still read when this one took its place.
+        // Remove leftovers of an earlier attempt, or a replaced database that queries were still reading.
         shared.layout.remove_leftovers(shared.disk.as_ref(), before).map_err(layout)?;
         let number = before + 1;
         let target = shared.layout.state(number);
@@ -200,8 +204,8 @@ impl StateMachine for Machine {
         shared.known.open();
         shared.awaited.ring_all();
         *shared.number.lock() = number;
-        // A member that lags is sent one snapshot after the other: its disk must not gather them. Where queries still read the old one its
-        // files stay until the next time.
+        // Remove the old database now, because a lagging member receives snapshot after snapshot and would
+        // fill its disk. If queries still read it, it stays until the next installation.
         if Arc::into_inner(old).map(drop).is_some()
             && let Err(error) = shared.layout.remove_leftovers(shared.disk.as_ref(), number)
         {
@@ -212,16 +216,17 @@ impl StateMachine for Machine {
 }
 
 impl Machine {
-    /// Has rows be there that no command has made: a state of a size for which commands would take hours. Each part is in the order of
-    /// its keys, and none that is there already may stand between them.
+    /// Bulk-loads rows without commands, to build a state that commands would take hours to create. Each part
+    /// must be in key order and must not overlap existing rows.
     ///
     /// # Errors
-    /// What the engine says. Some of the rows may be there then.
+    /// After an engine error, some of the rows may have been loaded.
     pub fn load(&self, parts: Vec<InOrder>) -> Result<(), StateError> {
         self.shared.db().load(parts).map_err(engine)
     }
 
-    /// The snapshot in `dir` as a database of this machine's engine, in `target`.
+    /// Copies the snapshot in `dir` to `target`, converting it to this machine's engine if necessary, and
+    /// opens it.
     fn taken_over(&self, dir: &Path, target: &Path) -> Result<Database, StateError> {
         let shared = &self.shared;
         let open = || Database::open(shared.mode, target, &shared.blocks).map_err(engine);
@@ -254,7 +259,7 @@ mod tests {
 
     use super::*;
 
-    /// No rows, and what was asked for together.
+    /// An empty store that records the prefetched keys.
     #[derive(Default)]
     struct Asked(RefCell<Vec<Key>>);
 

@@ -1,4 +1,5 @@
-//! The metadata in an engine without a log of its own: the replicated log is one, and is purged only below a snapshot.
+//! Metadata storage in an embedded engine. The Raft log is the only write-ahead log, and is purged only below
+//! a snapshot.
 
 mod at_hand;
 mod backup;
@@ -37,31 +38,31 @@ use hay_namespace::schema::values::{DecodeRowError, FORMAT_VERSION, FormatRow, R
 
 use crate::awaited::Awaited;
 
-/// Why the metadata can't be opened.
+/// Why the metadata cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenStoreError {
-    /// The directory.
+    /// The directory layout is unusable.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// The engine.
+    /// The engine failed to open the database.
     #[error("the metadata in {dir} can't be opened", dir = dir.display())]
     Engine {
-        /// The database.
+        /// The database's directory.
         dir: PathBuf,
-        /// In the engine's words.
+        /// The engine's error.
         #[source]
         source: EngineError,
     },
-    /// A filer works there, or a conversion.
+    /// A filer or a conversion holds the directory lock.
     #[error("the metadata in {} is in use by a filer or by `hay filer convert`: stop the one, or wait for the other", .0.display())]
     InUse(PathBuf),
-    /// It is here, and a database was named.
+    /// PostgreSQL is configured, but the directory holds active metadata.
     #[error(
         "{} holds metadata that is in no database yet: bring it there with `hay filer convert --to postgres`, or name a new directory",
         .0.display()
     )]
     NotInPostgres(PathBuf),
-    /// It is in another engine.
+    /// The metadata is in a different engine than the configured one.
     #[error(
         "the metadata in {dir} is in {found}, not in {wanted}. Start with {}, or bring it over with `hay filer convert`",
         found.flags(), dir = dir.display()
@@ -69,43 +70,42 @@ pub enum OpenStoreError {
     Mode {
         /// The filer's directory.
         dir: PathBuf,
-        /// The engine that it is in.
+        /// The actual engine.
         found: PathIndexMode,
-        /// The one that was asked for.
+        /// The configured engine.
         wanted: PathIndexMode,
     },
-    /// It went to a database.
+    /// The metadata was moved to PostgreSQL.
     #[error(
         "the metadata of {dir} is in PostgreSQL. Start with --path-index-mode postgres, or bring it back with \
          `hay filer convert --from postgres`. If the database says that it is here, a move was cut off: run that command once more, \
          as before", dir = .0.display()
     )]
     InPostgres(PathBuf),
-    /// Another version wrote it.
+    /// The database has a different format version.
     #[error(
         "the metadata in {dir} has format {found}; this program uses format {known}: use the \
          program that wrote it. Nothing was changed", dir = dir.display()
     )]
     Format {
-        /// The database.
+        /// The database's directory.
         dir: PathBuf,
-        /// The format that was found; 0 where none is named.
+        /// The database's format version, or 0 if it has none.
         found: u32,
-        /// The one that this program uses.
+        /// The format version of this release.
         known: u32,
     },
-    /// The format row can't be read.
+    /// The format row is unreadable.
     #[error("the metadata in {dir} is damaged", dir = dir.display())]
     Damaged {
-        /// The database.
+        /// The database's directory.
         dir: PathBuf,
-        /// What is wrong.
         #[source]
         source: RowsError,
     },
 }
 
-/// What the writer and the readers share.
+/// State shared by the writer and the readers.
 struct Shared {
     db: RwLock<Arc<Database>>,
     known: KnownRows,
@@ -122,33 +122,30 @@ impl Shared {
         self.db.read().clone()
     }
 
-    /// The database for readers.
+    /// Returns the database and a cache pass for a reader.
     fn view(&self) -> View<'_> {
-        // In this order: rows at hand may be used only by snapshots that are not older than the pass.
+        // Take the pass first: cached rows are valid only for snapshots that are not older than the pass.
         let pass = self.known.pass();
         View { known: &self.known, pass, db: self.db() }
     }
 }
 
-/// What a snapshot is taken of, and the rows at hand that it may use.
+/// A database to take a snapshot of, and the cache generation that the snapshot may use.
 struct View<'s> {
     known: &'s KnownRows,
     pass: Pass,
     db: Arc<Database>,
 }
 
-/// The engine that the metadata in `dir` is in; `None` where there is none.
-///
-/// # Errors
-/// When that can't be read.
+/// Returns the engine of the metadata in `dir`, or `None` if there is no metadata.
 pub fn mode_of(dir: &Path, disk: &dyn Disk) -> Result<Option<PathIndexMode>, LayoutError> {
     Ok(Layout::at(dir).current(disk)?.map(|(_, mode)| mode))
 }
 
-/// Opens the metadata in `dir`, or makes it: the one writer, for the replicated log, and a reader.
+/// Opens or creates the metadata in `dir`. Returns the state machine for the Raft log, and a reader.
 ///
 /// # Errors
-/// See [`OpenStoreError`]. Nothing is changed then.
+/// See [`OpenStoreError`]. The metadata is then unchanged.
 pub fn open(
     dir: &Path,
     mode: PathIndexMode,
@@ -164,15 +161,15 @@ pub fn open(
     };
     check_is_here()?;
     let opened = open_here(dir, mode, cache_bytes, disk)?;
-    // A move that was at its end may have kept the files until after the first question.
+    // Check again: a move to PostgreSQL may have finished after the first check.
     check_is_here()?;
     Ok(opened)
 }
 
-/// Notes in a filer's directory that its metadata is in a database.
+/// Marks a filer's directory as using PostgreSQL.
 ///
 /// # Errors
-/// Where there is metadata that would not be used any more.
+/// Fails if the directory holds active metadata, which would be abandoned.
 pub(crate) fn note_postgres(dir: &Path, disk: &dyn Disk) -> Result<(), OpenStoreError> {
     let layout = Layout::at(dir);
     disk.create_dir_all(dir).map_err(|source| LayoutError::Io {
@@ -189,7 +186,7 @@ pub(crate) fn note_postgres(dir: &Path, disk: &dyn Disk) -> Result<(), OpenStore
     Ok(layout.set_in_postgres(disk, true)?)
 }
 
-/// As [`open`], whatever is said of where the metadata is.
+/// Like [`open`], but ignores the `in-postgres` marker.
 pub(crate) fn open_here(
     dir: &Path,
     mode: PathIndexMode,
@@ -198,13 +195,14 @@ pub(crate) fn open_here(
 ) -> Result<(Machine, Reader), OpenStoreError> {
     let io = |what| move |source| LayoutError::Io { what, path: dir.to_owned(), source };
     disk.create_dir_all(dir).map_err(io("create"))?;
-    // Its name has to outlive a power loss too.
+    // The directory's entry must survive a power failure too.
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         disk.sync_dir(parent).map_err(io("sync the parent of"))?;
     }
     let layout = Layout::at(dir);
-    // Before anything is looked at: what a conversion has not finished looks like a leftover, and its end changes what is the database
-    // in use. The group takes this lock next, and has it while the filer runs, so it is given back at the end of this.
+    // Lock before reading anything: an unfinished conversion looks like a leftover, and its completion
+    // changes the current database. The lock is released on return, because the Raft group takes it next and
+    // holds it while the filer runs.
     let _lock = match layout.has_log(disk.as_ref())? {
         true => Some(layout.lock(disk.as_ref())?.ok_or_else(|| OpenStoreError::InUse(dir.to_owned()))?),
         false => None,
@@ -238,7 +236,8 @@ pub(crate) fn open_here(
     Ok((Machine::over(shared.clone()), Reader::over(shared)))
 }
 
-/// Opens the database in use. Where that is damaged an empty one takes its place, if there is a log to fill it again. Gives its number too.
+/// Opens the current database and returns it with its number. If it is corrupt and there is a log to rebuild
+/// it from, quarantines it and creates an empty one.
 fn open_or_make_again(
     layout: &Layout,
     disk: &dyn Disk,
@@ -249,7 +248,7 @@ fn open_or_make_again(
     let path = layout.state(number);
     let opened = Database::open(mode, &path, blocks);
     let damage = match &opened {
-        // An engine makes what it does not find. One that was in use has at least its format.
+        // An engine creates a missing database. One that has been in use has at least its format row.
         Ok(db) => matches!(db.latest().get(&keys::format()), Ok(None)).then(|| "it is empty".to_owned()),
         Err(error) => engine::is_damage(error).then(|| error.to_string()),
     };
@@ -265,7 +264,7 @@ fn open_or_make_again(
     opened.map(|db| (db, number)).map_err(|source| OpenStoreError::Engine { dir: path, source })
 }
 
-/// Makes an empty database, and has it be the one in use.
+/// Creates an empty database and makes it the current one.
 fn make(
     layout: &Layout,
     disk: &dyn Disk,
@@ -285,8 +284,8 @@ fn make(
     Ok(db)
 }
 
-/// Without `current` a directory is new, or has lost it. In a new one a crash may have left a database, but none in which
-/// a command was applied, and no log.
+/// Fails if a directory without `current` has lost that file instead of being new. In a new directory a crash
+/// may have left a database, but no applied commands and no log.
 fn refuse_what_is_in_use(layout: &Layout, disk: &dyn Disk) -> Result<(), OpenStoreError> {
     if layout.has_log(disk)? {
         return Err(layout.lost("the replicated log").into());
@@ -299,7 +298,7 @@ fn refuse_what_is_in_use(layout: &Layout, disk: &dyn Disk) -> Result<(), OpenSto
         match held {
             Ok(None) => {}
             Ok(Some(_)) => return Err(layout.lost(&format!("state-{number} with what was applied")).into()),
-            // Cut off while it was made, or damaged: which of them can't be told, so it is kept.
+            // Its creation was interrupted, or it is corrupt. The two cannot be distinguished, so keep it.
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "a database that can't be opened is moved aside");
                 layout.move_aside(disk, number)?;

@@ -1,4 +1,4 @@
-//! Queries from async code: from memory at once where that is enough, else on a bounded pool of threads.
+//! Runs queries from async code: inline if all their rows are in memory, otherwise on a bounded thread pool.
 
 use std::sync::Arc;
 
@@ -20,15 +20,15 @@ pub struct Reader {
     threads: Arc<Semaphore>,
 }
 
-/// Whether a query is worth a try on the async thread.
+/// The expected cost of a query, which determines whether it is first tried on the async thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
-    /// Some rows.
+    /// Reads a few rows from one snapshot.
     Small,
-    /// Some rows, each as it is when it is asked for. For what is only advice, because a command checks it again: it pays for no snapshot, which costs
-    /// more than such rows.
+    /// Reads a few rows without a snapshot, which would cost more than the reads. Only for advisory checks
+    /// that a command repeats.
     Advice,
-    /// So many that the thread would be held up even if all were in memory.
+    /// Reads so many rows that it would stall the async thread even if all were in memory.
     Large,
 }
 
@@ -37,22 +37,22 @@ impl Reader {
         Self { shared, threads: Arc::new(Semaphore::new(METADATA_READS_MAX)) }
     }
 
-    /// Rows that somebody waits for: told of after each write here.
+    /// Returns the watched rows. The writer notifies their watchers after each write.
     pub(crate) fn awaited(&self) -> &Awaited {
         &self.shared.awaited
     }
 
-    /// Leaves no thread to queries that can't be answered from memory.
+    /// Takes all thread permits, so that queries not served from memory block.
     #[cfg(test)]
     pub(crate) async fn occupy(&self) -> tokio::sync::OwnedSemaphorePermit {
         self.threads.clone().acquire_many_owned(METADATA_READS_MAX as u32).await.unwrap()
     }
 
-    /// Runs `query` over one snapshot of the rows, if it is no [`Effort::Advice`]. It may run twice: first with what is in memory, then, over a new
-    /// snapshot, with the disk.
+    /// Runs `query` on one snapshot, except with [`Effort::Advice`]. It may run twice: first from memory
+    /// only, then with disk access on a new snapshot.
     ///
     /// # Errors
-    /// Those of the query; rows that can't be read are `corrupt` or `internal`, and logged.
+    /// Those of the query. Unreadable rows are logged and reported as `corrupt` or `internal`.
     pub async fn query<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -70,7 +70,7 @@ impl Reader {
                 other => return other.map_err(to_failure),
             }
         }
-        // Boxed: a future is moved with all that it may ever hold, and nearly always this is not needed.
+        // Boxed because this path is rare and would enlarge the future, which is copied when moved.
         Box::pin(self.on_a_thread(query)).await
     }
 
@@ -101,7 +101,7 @@ impl Reader {
     }
 }
 
-/// What a caller is told.
+/// Converts a refusal to the error for the caller, logging storage errors.
 pub fn to_failure(refusal: Refusal) -> Failure {
     match refusal {
         Refusal::Failure(failure) => failure,
@@ -110,7 +110,7 @@ pub fn to_failure(refusal: Refusal) -> Failure {
             let code = match error {
                 RowsError::Decode(_) | RowsError::Contradiction(_) => ErrorCode::Corrupt,
                 RowsError::NotCached | RowsError::Engine(_) => ErrorCode::Internal,
-                // A newer filer can.
+                // A filer of a newer release can read these rows.
                 RowsError::Newer { .. } => ErrorCode::Unavailable,
             };
             Failure::new(code, format!("the metadata can't be read: {error}"))

@@ -1,7 +1,9 @@
-//! Who sees which directory, at hand for the readers: the answer to a question for which some twenty rows are looked up.
+//! The readers' cache of decisions on whether a principal may view a directory. Each decision would otherwise
+//! read about twenty rows.
 //!
-//! An answer holds for as long as none of the rows changes that it rests on: tuples of permissions, users and groups, the tenant, the directory
-//! itself and those above it. The writer ends it before such a write, like rows that are at hand.
+//! A decision is valid until a row that it depends on changes: permission tuples, users and groups, the
+//! tenant, the directory or its ancestors. The writer invalidates it before such a write, as with cached
+//! rows.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -11,17 +13,17 @@ use hay_namespace::schema::keys::{self, Family, Key};
 
 use crate::limits::HOT_ROWS_MAX;
 
-/// Bytes of all directories that stand there: some have long names.
+/// Limit on the total length of the cached directory keys, which can be long.
 const BYTES_MAX: usize = 256 * HOT_ROWS_MAX;
 
-/// What is known at one moment.
+/// The cached decisions.
 #[derive(Default)]
 pub(super) struct KnownSights {
-    /// Whether somebody sees a directory for good; if not, he is asked about each time.
+    /// True if the principal's access is unconditional. False means that each request needs a full check.
     sights: HashMap<Sight, bool>,
-    /// All that stand in those.
+    /// The keys of all directories in `sights`.
     directories: BTreeSet<Key>,
-    /// Of the sights.
+    /// Total length of the directory keys in `sights`.
     bytes: usize,
 }
 
@@ -39,7 +41,8 @@ impl KnownSights {
         self.sights.insert(sight, sees);
     }
 
-    /// A row changes. Whose answers rest on it is not looked for: that happens seldom, but for new directories, on which none can rest.
+    /// Clears the entire cache if any decision may depend on `key`. Such changes are rare, so dependencies
+    /// are not tracked. New directories are common, but no decision depends on them.
     pub fn changed(&mut self, key: &[u8]) {
         let is_ground = match key.first() {
             Some(first) if *first == Family::Entry as u8 => keys::is_directory(key) && self.has_below(key),

@@ -22,7 +22,7 @@ use super::at_hand::SnapshotRows;
 use super::engine::Tier;
 use super::*;
 
-/// A machine with the log that would be replayed into it.
+/// A state machine and the log to replay into it.
 struct Stored {
     mode: PathIndexMode,
     dir: PathBuf,
@@ -52,7 +52,7 @@ impl Stored {
         self.machine.as_ref().unwrap().1.shared.clone()
     }
 
-    /// How many commands the state holds.
+    /// Returns the number of applied commands.
     fn applied(&self) -> usize {
         let applied = self.machine.as_ref().unwrap().0.applied().unwrap();
         applied.map_or(0, |bytes| u64::from_be_bytes(bytes.as_ref().try_into().unwrap()) as usize)
@@ -65,7 +65,7 @@ impl Stored {
         replies.iter().map(|r| decode(r).unwrap()).collect()
     }
 
-    /// What a command gives, and how many rows that are gone RocksDB has passed over for it.
+    /// Applies a command and returns its reply and the number of tombstones that RocksDB skipped for it.
     fn counted(&mut self, op: Op) -> (Reply, u64) {
         use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
         let from = self.log.len();
@@ -97,7 +97,8 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// What lies on the disk while the process still runs is what a crash leaves of it. But merges go on: it has to be of one moment.
+/// Copies an open database as a crash would leave it. Compactions keep running, so the copy is retried until
+/// the files did not change during it.
 fn crash_copy(from: &Path, to: &Path) {
     let seen = |dir: &Path| {
         let files = std::fs::read_dir(dir).unwrap().flat_map(|entry| {
@@ -108,7 +109,7 @@ fn crash_copy(from: &Path, to: &Path) {
                 vec![path]
             }
         });
-        // Texts for people apart.
+        // Ignore the info logs.
         let files = files.filter(|path| !path.file_name().unwrap().to_str().unwrap().starts_with("LOG"));
         files
             .map(|path| (std::fs::metadata(&path).map(|m| m.len()).ok(), path))
@@ -130,7 +131,7 @@ impl Engine for Stored {
         self.log.extend(proposals.iter().map(encode));
         let replies = self.apply_log(from);
         if self.log.len().is_multiple_of(5) {
-            // As the engine does by itself when a memtable is full: a crash then leaves a part.
+            // Flush as the engine does when a memtable fills, so that a crash keeps some of the writes.
             self.shared().db().flush().unwrap();
         }
         replies
@@ -159,7 +160,7 @@ impl Engine for Stored {
     }
 }
 
-/// The same histories for every engine, each answer predicted.
+/// Runs the same random histories on every engine, checking each reply against the reference model.
 fn lives_random_histories(mode: PathIndexMode) {
     let mut operations = 0;
     for seed in 1000..1032 {
@@ -224,7 +225,7 @@ fn tenants_are_charged_on_all_engines() {
     }
 }
 
-/// Each crash leaves of the database what an engine had made durable by itself.
+/// Each crash keeps only what the engine had flushed.
 #[test]
 fn tenants_trade_on_all_engines_through_crashes() {
     for (mode, seed) in PathIndexMode::ALL.into_iter().zip(100..) {
@@ -321,7 +322,7 @@ fn all_engines_hold_the_same_rows() {
 #[test]
 fn a_snapshot_is_durable_whole_and_can_be_installed() {
     for mode in PathIndexMode::ALL {
-        // Also by a member with another engine.
+        // Also install it on a member with a different engine.
         for other in PathIndexMode::ALL {
             is_installed(mode, other);
         }
@@ -337,7 +338,7 @@ fn is_installed(mode: PathIndexMode, other: PathIndexMode) {
     let snapshot = dir.path().join("snapshot");
     std::fs::create_dir(&snapshot).unwrap();
     rocks.machine().snapshot(&snapshot).unwrap();
-    // The log is purged below it: a crash right after it must lose none of it.
+    // The log is purged below the snapshot, so a crash right after it must lose nothing that it covers.
     let crashed = dir.path().join("crashed");
     crash_copy(&rocks.dir, &crashed);
     let crashed = Stored::open_in(mode, &crashed);
@@ -346,7 +347,7 @@ fn is_installed(mode: PathIndexMode, other: PathIndexMode) {
     let whole = dump(&rocks);
     rocks.restart(true);
     assert_eq!(dump(&rocks), whole);
-    // Another member takes the snapshot over what it has, and keeps it over a crash.
+    // Another member installs the snapshot over its own state, and keeps it across a crash.
     let mut other = Stored::open_in(other, &dir.path().join("other"));
     other.apply(&all[..20]);
     let reader = other.machine.as_ref().unwrap().1.clone();
@@ -354,12 +355,12 @@ fn is_installed(mode: PathIndexMode, other: PathIndexMode) {
     other.machine().install(&snapshot, applied.clone()).unwrap();
     assert_eq!(dump(&other), at_snapshot);
     assert!(Arc::ptr_eq(&reader.shared, &other.machine.as_ref().unwrap().1.shared), "readers follow");
-    // A crash ends readers too.
+    // A crash also ends the readers.
     drop(reader);
     other.log = rocks.log[..203].to_vec();
     other.restart(true);
     assert_eq!((other.applied(), dump(&other)), (203, at_snapshot.clone()));
-    // Once more, and the snapshot itself is as it was.
+    // A second installation shows that the snapshot itself is unchanged.
     other.machine().install(&snapshot, applied).unwrap();
     let replies = other.apply(&all[203..]);
     assert!(replies.iter().all(|r| matches!(r, Reply::Client(Ok(_)))));
@@ -407,7 +408,7 @@ fn a_command_of_a_newer_program_stops_the_group() {
     command[0] = 2;
     let result = rocks.machine().apply(vec![command.into()], bytes::Bytes::from_static(b"x"));
     assert!(matches!(result, Err(hay_consensus::StateError::NewerVersion { .. })), "{result:?}");
-    // Of this version, but of a kind that came later.
+    // A known encoding version with an unknown command kind.
     let later = rocks
         .machine()
         .apply(vec![bytes::Bytes::from_static(&[1, 5, 0x7f])], bytes::Bytes::from_static(b"x"));
@@ -422,7 +423,7 @@ async fn what_is_not_in_memory_is_read_by_a_thread_that_may_wait() {
     rocks.apply(&commands(500));
     rocks.restart(false);
     let reader = rocks.machine.as_ref().unwrap().1.clone();
-    // After a restart nothing is in the block cache.
+    // After a restart, the block cache is empty.
     {
         let view = reader.shared.view();
         let wanted = WantedChunks::default();
@@ -489,7 +490,7 @@ fn prints_what_a_put_and_a_resolve_cost() {
     audit(&rocks);
 }
 
-/// Changes the token's row as a command that does so would, in the machine's own order.
+/// Rewrites the token's row with the same sequence of steps as the state machine.
 fn rewrite_token(shared: &Shared, row: Option<Vec<u8>>, meanwhile: impl FnOnce()) {
     let changes = Changes::from([(keys::token(&TOKEN), row)]);
     assert!(shared.known.shut(changes.keys()));
@@ -500,7 +501,7 @@ fn rewrite_token(shared: &Shared, row: Option<Vec<u8>>, meanwhile: impl FnOnce()
 
 #[test]
 fn a_revoked_token_is_at_hand_for_nobody() {
-    // In memory nobody can write while an older moment is looked at.
+    // The memory engine is excluded, because an open snapshot blocks its writes.
     for mode in [PathIndexMode::LevelDb, PathIndexMode::RocksDb] {
         is_revoked(mode);
     }
@@ -520,7 +521,8 @@ fn is_revoked(mode: PathIndexMode) {
     assert_eq!(at_hand(), Some(row.clone()), "a miss fills it");
     let mut during = None;
     rewrite_token(&shared, None, || {
-        // Between the write and the answer: the write counts, and what an older snapshot holds comes in no more.
+        // Between the write and the reply, new snapshots see the write, and an older snapshot cannot refill
+        // the cache.
         let view = shared.view();
         assert_eq!(SnapshotRows::of(&view, Tier::Disk).get(&key).unwrap(), None);
         assert_eq!(early.get(&key).unwrap(), Some(row.clone()), "its own snapshot");
@@ -532,7 +534,7 @@ fn is_revoked(mode: PathIndexMode) {
     assert_eq!(SnapshotRows::of(&late, Tier::Disk).get(&key).unwrap(), None);
     let refused = query::whoami(&SnapshotRows::of(&late, Tier::Disk), &TOKEN);
     assert!(matches!(refused, Err(Refusal::Failure(f)) if f.code == ErrorCode::Unauthenticated));
-    // It comes back: neither the snapshot from before that nor one of the time of the write may take it.
+    // The token is restored. Snapshots from before or during a write must not get the newly cached row.
     let between = SnapshotRows::of(&late, Tier::Disk);
     rewrite_token(&shared, Some(row.clone()), || {});
     let now = shared.view();
@@ -598,7 +600,7 @@ fn races(mode: PathIndexMode) {
                     let view = shared.view();
                     let rows = SnapshotRows::of(&view, Tier::Disk);
                     let seen = rows.get(&key).unwrap().is_some();
-                    // A walk never takes what is at hand.
+                    // A scan bypasses the cache.
                     let held = first(&rows, &keys::under(key.clone()), Order::Forward).unwrap().is_some();
                     let again = rows.get(&key).unwrap().is_some();
                     if (seen, again) != (held, held) {
@@ -623,7 +625,7 @@ fn races(mode: PathIndexMode) {
     });
 }
 
-/// Counts a manifest as draining that is not there.
+/// Increments the counter of draining manifests without adding a manifest.
 pub(crate) fn miscount_draining(dir: &Path) {
     let (_machine, reader) = opened(PathIndexMode::default(), dir).unwrap();
     let db = reader.shared.db();
@@ -665,7 +667,7 @@ fn what_a_crash_of_the_very_first_start_left_is_no_obstacle() {
     drop(Stored::open(&path));
     std::fs::remove_file(path.join("current")).unwrap();
     drop(Stored::open(&path));
-    // Cut off before it was a database: kept, because that can't be told from damage.
+    // An interrupted creation is quarantined, because it cannot be distinguished from corruption.
     std::fs::remove_file(path.join("current")).unwrap();
     std::fs::remove_file(path.join("state-1/CURRENT")).unwrap();
     drop(Stored::open(&path));
@@ -690,7 +692,7 @@ fn another_engine_than_before_is_refused_with_the_way_out() {
     }
 }
 
-/// An engine passes over each row that was removed, until it writes its files anew.
+/// An engine scans the tombstone of every deleted row until it compacts.
 #[test]
 fn a_look_at_a_queue_does_not_begin_with_all_that_was_ever_taken_from_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -700,14 +702,14 @@ fn a_look_at_a_queue_does_not_begin_with_all_that_was_ever_taken_from_it() {
     let over = |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), Mark.encode());
     act(Op::Load { rows: (0..3_000).map(over).collect() });
     while let (Reply::Swept { more: true, .. }, _) = act(Op::Expire) {}
-    // Passes over what the last one has removed.
+    // This call skips the tombstones of the previous one.
     act(Op::Expire);
     let (reply, passed) = act(Op::Expire);
     assert_eq!(reply, Reply::Swept { done: 0, more: false });
     assert!(passed < 100, "{passed} rows that are gone were passed over");
 }
 
-/// The same of a directory, and of a deleted tenant's tree, which go from the last entry to the first.
+/// The same for a directory and a deleted tenant's tree, which are removed from the last entry to the first.
 #[test]
 fn a_step_of_a_removal_does_not_begin_with_all_that_those_before_have_removed() {
     use hay_common::ids::{EntryId, TenantId};

@@ -1,7 +1,7 @@
-//! Tuples of permissions at hand for the readers: who may do what is asked again with each request, and seldom changes.
+//! The readers' cache of permission tuples, which every request checks and which rarely change.
 //!
-//! A check looks for tuples that are mostly not there, and at all that name somebody. So what is missing is kept here, too, and whole ranges of
-//! tuples where they are short.
+//! A check looks up tuples that are mostly absent, and scans all tuples of a subject. The cache therefore
+//! also holds absences and short ranges.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,23 +13,24 @@ use hay_namespace::schema::keys::Key;
 
 use crate::limits::{HOT_ROWS_MAX, TUPLES_TOGETHER_MAX};
 
-/// Bytes of the longest key that has a row: that of a tenant's name. Whoever asks may name one of any length.
+/// Length of the longest key that can have a row, which is that of a tenant name. Longer keys are not cached,
+/// because callers can send names of any length.
 const KEY_BYTES_MAX: usize = 1 + SEGMENT_BYTES_MAX;
 
-/// All rows of a range, where they are few.
+/// All rows of a range, or `None` if there are too many to cache.
 pub(super) type Few = Option<Arc<[(Key, Vec<u8>)]>>;
 
-/// What is known of tuples at one moment.
+/// The cached tuples and ranges.
 #[derive(Default)]
 pub(super) struct KnownTuples {
     single: HashMap<Key, Option<Vec<u8>>>,
     ranges: HashMap<Range<Key>, Few>,
-    /// Rows in all ranges, and the ranges themselves.
+    /// Number of cached ranges plus the rows in them.
     rows: usize,
 }
 
 impl KnownTuples {
-    /// A tuple, or that there is none, where that is known.
+    /// Looks up a tuple. `Some(None)` means that it is cached as absent.
     pub fn get(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
         self.single.get(key).cloned()
     }
@@ -56,7 +57,8 @@ impl KnownTuples {
         self.ranges.insert(range.clone(), rows);
     }
 
-    /// A row changes. Which ranges it lies in is not looked for: permissions are granted far more seldom than used.
+    /// Evicts a changed row and all ranges. Finding the affected ranges is not worthwhile, because
+    /// permissions change far less often than they are checked.
     pub fn changed(&mut self, key: &[u8]) {
         self.single.remove(key);
         self.clear_ranges();
@@ -73,10 +75,7 @@ impl KnownTuples {
     }
 }
 
-/// Reads all rows of a range, unless they are many.
-///
-/// # Errors
-/// See [`RowsError`].
+/// Reads all rows of a range, or returns `None` if there are too many.
 pub(super) fn few(rows: &dyn Rows, range: &Range<Key>) -> Result<Few, RowsError> {
     let mut found = Vec::new();
     rows.walk(range, Order::Forward, &mut |key, value| {
@@ -86,10 +85,7 @@ pub(super) fn few(rows: &dyn Rows, range: &Range<Key>) -> Result<Few, RowsError>
     Ok((found.len() <= TUPLES_TOGETHER_MAX).then(|| found.into()))
 }
 
-/// Shows rows in their order, as an engine does.
-///
-/// # Errors
-/// Those of `visit`.
+/// Visits cached rows in key order, honouring seeks as an engine does.
 pub(super) fn show(rows: &[(Key, Vec<u8>)], visit: &mut Visit<'_>) -> Result<(), RowsError> {
     let mut from = Vec::new();
     for (key, value) in rows {

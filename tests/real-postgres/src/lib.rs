@@ -1,7 +1,8 @@
-//! A real PostgreSQL for tests: from the packages of the system, in a directory of its own, on a Unix socket. It is gone with the
-//! process that started it, however that ends: a keeper waits for the end of a pipe that nobody else holds.
+//! Starts a real PostgreSQL server for tests, from the system's packages, in a temporary directory and on a
+//! Unix socket. The server is cleaned up however the test process ends: a keeper process waits for a pipe to
+//! close that only the test process holds.
 //!
-//! What is acknowledged survives the death of the server, not that of the machine: nothing is synced.
+//! `fsync` is off, so acknowledged commits survive a crash of the server but not of the machine.
 
 #![expect(clippy::panic, reason = "a test that has no database must fail, and only tests use this crate")]
 
@@ -15,11 +16,12 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-/// Tries to reach a server that starts, and how long each waits for the next.
+/// Number of readiness checks for a starting server, `PAUSE` apart.
 const TRIES: u32 = 600;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Ends the server whose process id stands in its directory, and removes the directory, once its input ends.
+/// The keeper script. When its input closes, it stops the server whose process id is in the directory, and
+/// removes the directory.
 const KEEPER: &str = r#"
 trap '' INT TERM HUP
 cat >/dev/null
@@ -31,7 +33,7 @@ fi
 rm -rf "$1"
 "#;
 
-/// What a certificate for this machine is made by.
+/// The OpenSSL configuration for a self-signed `localhost` certificate.
 const CERTIFICATE: &str = "\
 [req]
 distinguished_name = name
@@ -49,11 +51,11 @@ pub struct Postgres {
     dir: PathBuf,
     port: u16,
     programs: PathBuf,
-    /// As whom it runs, where that is not who runs the tests: it refuses to be root's.
+    /// The user and group to run as if the tests run as root, which PostgreSQL refuses.
     user: Option<(u32, u32)>,
     settings: Vec<String>,
     server: Option<Child>,
-    /// Its input is the pipe.
+    /// Holds the pipe to the keeper's standard input.
     _keeper: Child,
 }
 
@@ -61,7 +63,7 @@ fn must<T, E: std::fmt::Display>(done: Result<T, E>, what: &str) -> T {
     done.unwrap_or_else(|error| panic!("{what}: {error}"))
 }
 
-/// Where the newest server of the system is.
+/// Returns the `bin` directory of the newest installed PostgreSQL.
 fn programs() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<(u32, PathBuf)> = versions
@@ -75,7 +77,7 @@ fn programs() -> PathBuf {
     }
 }
 
-/// Somebody who is not root.
+/// Returns the user and group ids of `postgres`, or else of `nobody`.
 fn somebody() -> (u32, u32) {
     let users = must(fs::read_to_string("/etc/passwd"), "who there is");
     let ids = |name: &str| {
@@ -87,13 +89,13 @@ fn somebody() -> (u32, u32) {
 }
 
 impl Postgres {
-    /// One for all tests of this process. Each takes databases of its own.
+    /// Returns the server that all tests of this process share. Each test creates its own databases.
     pub fn shared() -> &'static Self {
         static SHARED: OnceLock<Postgres> = OnceLock::new();
         SHARED.get_or_init(|| Self::start(&[]))
     }
 
-    /// A new one with further settings, as in `max_connections=20`.
+    /// Starts a new server with extra settings, such as `max_connections=20`.
     pub fn start(settings: &[&str]) -> Self {
         let settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
         let mut postgres = Self::new(5432, settings);
@@ -101,9 +103,9 @@ impl Postgres {
         postgres
     }
 
-    /// A new one that listens on `localhost`, and speaks TLS there. Gives its port and the file that vouches for it.
+    /// Starts a new server with TLS on `localhost`. Also returns its port and certificate file.
     pub fn start_with_tls() -> (Self, u16, PathBuf) {
-        // Free a moment ago; whoever else takes it makes the start fail, and the test.
+        // Find a free port. If another process takes it before the server does, the test fails.
         let free = must(std::net::TcpListener::bind(("127.0.0.1", 0)), "a port");
         let port = must(free.local_addr(), "a port").port();
         drop(free);
@@ -129,7 +131,7 @@ impl Postgres {
         if let Some((user, group)) = user {
             must(std::os::unix::fs::chown(made.path(), Some(user), Some(group)), "the directory's owner");
         }
-        // From here on the keeper removes it.
+        // From here on, the keeper removes the directory.
         let dir = made.keep();
         let mut keeper = as_user(Command::new("sh"), user);
         keeper.args(["-c", KEEPER, "keeper"]).arg(&dir).stdin(Stdio::piped());
@@ -155,7 +157,7 @@ impl Postgres {
         String::from_utf8_lossy(&ran.stdout).into_owned()
     }
 
-    /// Starts the server after [`Postgres::kill`], on the same data.
+    /// Restarts the server on the same data after [`Postgres::kill`].
     pub fn start_again(&mut self) {
         for _ in 0..TRIES {
             let ended = match &mut self.server {
@@ -163,7 +165,7 @@ impl Postgres {
                 Some(server) => must(server.try_wait(), "the server").is_some(),
             };
             if ended {
-                // What a killed one has left may be in its way for a moment.
+                // Leftovers of a killed server can make the start fail briefly, so retry.
                 self.server = Some(self.spawn());
             }
             let mut ready = self.program("pg_isready");
@@ -191,7 +193,7 @@ impl Postgres {
         must(server.stdout(log()).stderr(log()).spawn(), "the server")
     }
 
-    /// Ends it at once (SIGKILL), in the middle of whatever it does.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut server) = self.server.take() {
             must(server.kill(), "the server's end");
@@ -199,7 +201,7 @@ impl Postgres {
         }
     }
 
-    /// How a new, empty database is reached.
+    /// Creates an empty database and returns its connection string.
     pub fn database(&self) -> String {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("test_{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -207,12 +209,12 @@ impl Postgres {
         self.url(&name)
     }
 
-    /// How a database is reached.
+    /// Returns the connection string for `database`.
     pub fn url(&self, database: &str) -> String {
         format!("host={} port={} user=postgres dbname={database}", self.dir.display(), self.port)
     }
 
-    /// What `psql` says to a statement: a row a line, with bars between its columns.
+    /// Runs `sql` with `psql` and returns the output: one line per row, with `|` between columns.
     pub fn ask(&self, database: &str, sql: &str) -> String {
         let mut psql = self.program("psql");
         psql.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-d", database]);
@@ -223,7 +225,8 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // In order, so that nothing of it stays in the kernel. The keeper does the rest when its pipe closes, after this.
+        // Let the server shut down, so that it releases its kernel resources. The keeper does the rest when
+        // its pipe closes after this.
         if let Some(server) = &mut self.server {
             let _ = kill_process(Pid::from_child(server), Signal::QUIT);
             let _ = server.wait();

@@ -1,4 +1,4 @@
-//! RocksDB without its own log: the replicated log is one.
+//! The RocksDB engine. Its write-ahead log is disabled, because the Raft log serves that purpose.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -18,32 +18,34 @@ use rocksdb::{
 use super::{Changes, EngineError, Tier};
 use crate::limits::{MEMTABLE_BYTES, MEMTABLE_PART_BYTES, MEMTABLE_PARTS_MAX, MEMTABLES_MAX};
 
-/// Files that RocksDB keeps open: those of a billion paths. To open one again takes a millisecond. It remembers them in 64 parts, of which some are
-/// full long before all are: there must be many more places than files.
+/// Maximum number of open files, enough for a billion paths. Reopening a file takes a millisecond. The table
+/// cache has 64 shards that fill unevenly, so this must be well above the number of files.
 const OPEN_FILES_MAX: u16 = 4_096;
-/// Bytes of a file.
+/// Target size of one table file.
 pub(super) const TABLE_BYTES: u64 = 64 << 20;
-/// Bytes of a block of rows, and of a piece of a file's filter or index.
+/// Size of a data block, and of a partition of a file's filter or index.
 const BLOCK_BYTES: usize = 8 << 10;
 
-/// Memtables take their memory in pieces of so many bytes. The allocator gives larger ones back when they are freed, and each page of the next would
-/// be a fault.
+/// Allocation unit of memtables. The allocator would return larger blocks to the system when they are freed,
+/// so every page of the next block would fault.
 const ARENA_BLOCK_BYTES: usize = 256 << 10;
 
-/// A memtable is in so many parts, which go to disk together. Where a row belongs is found sooner among fewer: what it is compared with on the way
-/// is in the CPU's cache.
+/// Number of small memtables that are flushed together. Inserting into a small memtable is faster, because
+/// the keys compared on the way stay in the CPU cache.
 const MEMTABLE_PARTS_MERGED: i32 = 5;
-/// Of such a part, for the bits that say of most keys that it has none: 16 for each row, and more where contents are among them.
+/// Fraction of such a memtable used for its Bloom filter: 16 bits per row, and more when it holds staged
+/// contents.
 const PART_BLOOM_RATIO: f64 = 0.02;
-/// So many files of flushed memtables are merged into the next level at once: about as much as that has, or its rows would be written again for few
-/// new ones.
+/// Number of level 0 files that triggers a compaction. Together they are about the size of the next level,
+/// which would otherwise be rewritten for few new rows.
 const LEVEL_ZERO_FILES: i32 = 6;
 
-/// The rows of a write come in the order of their keys. So the place of each is looked for from that of the last one of its kind on, which the key's
-/// first byte says, and not from the front of the memtable. The library has no other door to this option.
+/// Keeps one memtable insert hint per first key byte, which is the row family. A batch's rows are in key
+/// order, so each insert starts from the previous one of its family. The Rust binding exposes this option
+/// only as a string.
 const PLACES_BY_KIND: &str = "memtable_insert_with_hint_prefix_extractor=capped:1";
 
-/// One column family, so that what a flush makes durable is always a prefix of the writes.
+/// A RocksDB database with one column family, so that a flush always persists a prefix of the writes.
 pub struct Rocks {
     db: DB,
     options: Options,
@@ -62,13 +64,13 @@ pub(super) fn options(cache: &Cache) -> Options {
     blocks.set_block_size(BLOCK_BYTES);
     blocks.set_bloom_filter(10.0, false);
     blocks.set_whole_key_filtering(true);
-    // In pieces that come and go in the cache like rows. Whole, those of a file are a MiB and more: with many files each lookup would
-    // read some of them anew.
+    // Partition indexes and filters so that they are cached like data. Unpartitioned, they take a MiB or more
+    // per file, and with many files every lookup would reread some.
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
     blocks.set_metadata_block_size(BLOCK_BYTES);
     blocks.set_pin_top_level_index_and_filter(true);
-    // Filters and indexes count against the cache, so that its size is the whole of what blocks take.
+    // Charge filters and indexes to the cache, so that its size bounds all block memory.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     blocks.set_format_version(5);
@@ -80,7 +82,7 @@ pub(super) fn options(cache: &Cache) -> Options {
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
-    // Most lookups of a put ask for what is not there.
+    // Most lookups during a put are for absent keys.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.1);
     options.set_target_file_size_base(TABLE_BYTES);
@@ -113,7 +115,7 @@ impl Rocks {
         options.set_min_write_buffer_number_to_merge(MEMTABLE_PARTS_MERGED);
         options.set_memtable_prefix_bloom_ratio(PART_BLOOM_RATIO);
         let options = options.get_options_from_string(PLACES_BY_KIND)?;
-        // By its name, or it could not be asked for many rows at once.
+        // Open the default column family by name, because batched lookups need its handle.
         let all = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.clone());
         Ok(Self { db: DB::open_cf_descriptors(&options, dir, [all])?, options })
     }
@@ -133,7 +135,7 @@ impl Rocks {
     }
 
     pub fn write(&self, changes: &Changes) -> Result<(), rocksdb::Error> {
-        // With room for all of them: a batch that grows is copied again and again. 16: for what stands around a row.
+        // Preallocate the batch to avoid copying as it grows. 16 bytes is the overhead per row.
         let bytes = changes.iter().map(|(key, value)| 16 + key.len() + value.as_ref().map_or(0, Vec::len));
         let mut batch = WriteBatch::with_capacity_bytes(bytes.sum());
         for (key, value) in changes {
@@ -155,7 +157,7 @@ impl Rocks {
         Checkpoint::new(&self.db)?.create_checkpoint(to)
     }
 
-    /// For rows that come as whole tables. `nth`: another for each that is under way at the same time.
+    /// Returns a writer of table files for bulk loading. `nth` must differ between concurrent writers.
     pub fn tables(&self, nth: usize) -> Result<Tables<'_>, EngineError> {
         let path = self.db.path().join(format!("table-{nth}"));
         remove(&path)?;
@@ -163,8 +165,8 @@ impl Rocks {
     }
 }
 
-/// Removes the name of a table that is made. Where that was handed over, the database has the same file under another name: to write to
-/// this one would destroy it.
+/// Unlinks a temporary table file. After ingestion the database has a hard link to the same file, so writing
+/// to this path again would corrupt it.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -172,7 +174,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A table that is made beside the database, and then handed over to it.
+/// Builds table files outside the database and then ingests them.
 pub struct Tables<'d> {
     rocks: &'d Rocks,
     path: PathBuf,
@@ -180,7 +182,7 @@ pub struct Tables<'d> {
 }
 
 impl Tables<'_> {
-    /// Takes a row, whose key comes behind that of the last one. Says how large the table is by now.
+    /// Appends a row, whose key must be greater than the previous one. Returns the table's current size.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<u64, rocksdb::Error> {
         let table = match &mut self.open {
             Some(table) => table,
@@ -194,22 +196,22 @@ impl Tables<'_> {
         Ok(table.file_size())
     }
 
-    /// Has the rows be there, durably. The next one begins another table.
+    /// Durably ingests the current table. The next row starts a new one.
     pub fn hand_over(&mut self) -> Result<(), EngineError> {
         let Some(mut table) = self.open.take() else { return Ok(()) };
         table.finish()?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         self.rocks.db.ingest_external_file_opts(&options, vec![&self.path])?;
-        // RocksDB does that too, but goes on where it can't.
+        // RocksDB also removes the file, but ignores a failure to do so.
         Ok(remove(&self.path)?)
     }
 }
 
-/// The rows at one moment.
+/// A view of the rows, on a snapshot if one is given.
 pub struct RocksMoment<'d> {
     db: &'d DB,
-    /// Points to the snapshot, so it is dropped before it.
+    /// Refers to the snapshot, so it must be dropped first.
     point: ReadOptions,
     snapshot: Option<SnapshotWithThreadMode<'d, DB>>,
     tier: Tier,
@@ -226,7 +228,7 @@ pub(super) fn at(snapshot: Option<&SnapshotWithThreadMode<'_, DB>>, tier: Tier) 
     options
 }
 
-/// A value that is copied once, not by way of an allocation of the engine's.
+/// Copies a pinned value, which avoids an intermediate allocation in the engine.
 pub(super) fn found(value: Option<DBPinnableSlice<'_>>) -> Option<Vec<u8>> {
     value.map(|value| value.to_vec())
 }
@@ -236,7 +238,7 @@ impl RocksMoment<'_> {
         self.db.get_pinned_opt(key, &self.point).map(found).map_err(failed)
     }
 
-    /// The values of keys that are in their order. Together they cost less: each file is looked at once for all.
+    /// Looks up sorted keys in one call, which visits each file only once.
     pub fn get_all(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>, RowsError> {
         let Some(all) = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME) else {
             return keys.iter().map(|key| self.get(key)).collect();
@@ -257,14 +259,14 @@ pub(super) fn without_log() -> WriteOptions {
     options
 }
 
-/// For the rows of a range alone.
+/// Bounds an iterator to `range`.
 pub(super) fn within(mut options: ReadOptions, range: &Range<Key>) -> ReadOptions {
     options.set_iterate_lower_bound(range.start.clone());
     options.set_iterate_upper_bound(range.end.clone());
     options
 }
 
-/// Shows the rows of an iterator [`within`] a range.
+/// Visits the rows of an iterator that was bounded by [`within`].
 pub(super) fn show(
     mut rows: DBRawIteratorWithThreadMode<'_, DB>,
     range: &Range<Key>,

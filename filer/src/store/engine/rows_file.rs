@@ -1,11 +1,12 @@
-//! Rows in one file, in their order: what the engine in memory keeps, and what a backup is.
+//! A file of rows in key order, used by the memory engine and for backups.
 //!
 //! ```text
-//! rows      "hayRows1", blocks, an empty block
+//! file      "hayRows1", blocks, an empty block
 //! block     length of its rows (u32), their CRC32C (u32), rows
-//! row       length of the key (u32), length of the value (u32), key, value
+//! row       key length (u32), value length (u32), key, value
 //! ```
-//! Numbers stand little endian.
+//!
+//! All integers are little-endian.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -14,12 +15,12 @@ use std::path::{Path, PathBuf};
 use super::EngineError;
 
 const MAGIC: &[u8; 8] = b"hayRows1";
-/// Bytes of rows in a block, the last row not counted.
+/// Target size of a block. Its last row may exceed this.
 const BLOCK_BYTES: usize = 1 << 20;
-/// No block is larger: a command and what it changes are far below.
+/// Maximum size of a block, far above that of any command and its changes.
 const BLOCK_BYTES_MAX: u32 = 64 << 20;
 
-/// The file is not what was written.
+/// The file is corrupt.
 #[derive(Debug, thiserror::Error)]
 #[error("{path} is damaged: {what}", path = path.display())]
 pub struct Damaged {
@@ -31,7 +32,7 @@ pub fn at(what: &str, path: &Path, error: io::Error) -> EngineError {
     format!("{what} {}: {error}", path.display()).into()
 }
 
-/// Writes rows, which have to come in their order.
+/// Writes a rows file. Rows must be pushed in key order.
 pub struct RowsWriter<W> {
     to: W,
     block: Vec<u8>,
@@ -53,7 +54,7 @@ impl<W: Write> RowsWriter<W> {
         if self.block.len() >= BLOCK_BYTES { self.write_block() } else { Ok(()) }
     }
 
-    /// Without it the file is one that ends early.
+    /// Writes the final empty block. Without it, readers report the file as truncated.
     pub fn end(mut self) -> io::Result<W> {
         if !self.block.is_empty() {
             self.write_block()?;
@@ -74,10 +75,10 @@ impl<W: Write> RowsWriter<W> {
     }
 }
 
-/// Takes a row.
+/// A callback that receives each row.
 pub type Take<'t> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 't;
 
-/// Gives the rows of the file at `path` to `take`, a block at a time.
+/// Passes the rows of the file at `path` to `take`, reading one block at a time.
 pub fn read_rows(path: &Path, take: &mut Take<'_>) -> Result<(), EngineError> {
     let mut file = BufReader::new(File::open(path).map_err(|error| at("open", path, error))?);
     let damaged = |what| EngineError::from(Damaged { path: path.to_owned(), what });
@@ -115,7 +116,7 @@ pub fn read_rows(path: &Path, take: &mut Take<'_>) -> Result<(), EngineError> {
     }
 }
 
-/// A row, and what follows it.
+/// Splits off the first row, and returns its key, its value and the remaining bytes.
 fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (key_len, rest) = bytes.split_first_chunk::<4>()?;
     let (value_len, rest) = rest.split_first_chunk::<4>()?;

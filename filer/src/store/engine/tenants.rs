@@ -1,7 +1,9 @@
-//! RocksDB with a column family for each tenant: what is a tenant's alone is in files of its own, which go at once when it goes.
+//! RocksDB with one column family per tenant. A tenant's own rows are in separate files, which are dropped at
+//! once when the tenant is deleted.
 //!
-//! Column families share the order of writes, snapshots and flushes, so that to everybody else this is one database. Each has memtables,
-//! so there are [`TENANT_FAMILIES_MAX`] at most. The rows of further tenants stand in the common one.
+//! Column families share the write order, snapshots and flushes, so callers see a single database. Each has
+//! its own memtables, so there are at most [`TENANT_FAMILIES_MAX`]. Further tenants use the default column
+//! family.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,9 +23,10 @@ use super::rocks::{at, failed, found, options, show, within, without_log};
 use super::{Changes, Tier};
 use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, TENANT_FAMILIES_MAX};
 
-/// Rows of these, whose keys go on with the tenant, stand with it.
+/// The row families that are stored in a tenant's column family. Their keys have the tenant id after the
+/// family byte.
 const OWNED: [Family; 4] = [Family::Entry, Family::Own, Family::Manifest, Family::Refs];
-/// Bytes of a tenant's memtable.
+/// Size of a tenant's memtable.
 const TENANT_MEMTABLE_BYTES: usize = 4 << 20;
 
 type Id = [u8; ID_BYTES];
@@ -31,9 +34,9 @@ type Home<'d> = Arc<BoundColumnFamily<'d>>;
 
 pub struct Tenants {
     db: DB,
-    /// Those that have a column family.
+    /// The tenants that have a column family.
     known: RwLock<BTreeSet<Id>>,
-    /// Of a tenant's column family.
+    /// The options for a tenant's column family.
     options: Options,
 }
 
@@ -45,7 +48,7 @@ fn id_of(name: &str) -> Option<Id> {
     u128::from_str_radix(name, 16).ok().filter(|_| name.len() == 2 * ID_BYTES).map(u128::to_be_bytes)
 }
 
-/// The tenant whose own row this is.
+/// Returns the row's tenant if the row is in one of the `OWNED` families.
 fn owner(key: &[u8]) -> Option<&Id> {
     let (family, rest) = key.split_first()?;
     OWNED.iter().any(|owned| *owned as u8 == *family).then(|| rest.first_chunk()).flatten()
@@ -54,7 +57,7 @@ fn owner(key: &[u8]) -> Option<&Id> {
 fn all_options(cache: &Cache) -> (Options, Options) {
     let mut common = options(cache);
     common.set_atomic_flush(true);
-    // Of all column families together.
+    // The limit for all column families together.
     common.set_db_write_buffer_size(MEMTABLE_BYTES * MEMTABLES_MAX as usize);
     let mut tenant = options(cache);
     tenant.set_write_buffer_size(TENANT_MEMTABLE_BYTES);
@@ -76,7 +79,8 @@ impl Tenants {
         let db = DB::open_cf_descriptors(&common, dir, families(names, &common, &options))?;
         let all = Self { db, known: RwLock::new(known), options };
         for tenant in all.tenants() {
-            // A crash came between the removal of its last row and that of its files, or before its first row lasted.
+            // A crash may have come between deleting a tenant's last row and dropping its column family, or
+            // before its first row was durable.
             all.forget_if_gone(&tenant)?;
         }
         Ok(all)
@@ -90,7 +94,7 @@ impl Tenants {
         Ok(Self { db, known: RwLock::new(known), options })
     }
 
-    /// The tenants that have files of their own, in their order.
+    /// Returns the tenants that have a column family, in id order.
     fn tenants(&self) -> Vec<Id> {
         self.known.read().iter().copied().collect()
     }
@@ -99,7 +103,8 @@ impl Tenants {
         self.db.cf_handle(&name_of(tenant))
     }
 
-    /// The row of its usage is there from a tenant's first command to its last.
+    /// Drops a tenant's column family if its usage row is gone. That row exists from the tenant's first
+    /// command to its last.
     fn forget_if_gone(&self, tenant: &Id) -> Result<(), rocksdb::Error> {
         let usage = [&[Family::Usage as u8][..], tenant].concat();
         match self.db.get_pinned(usage)? {
@@ -111,7 +116,8 @@ impl Tenants {
         }
     }
 
-    /// Gives a new tenant files of its own, if there is room for them. One that has rows already stays where it is.
+    /// Creates a column family for a new tenant if the limit allows. A tenant that already has rows stays in
+    /// the default one.
     fn settle(&self, tenant: &Id) -> Result<Option<Home<'_>>, rocksdb::Error> {
         let root = [&[Family::Entry as u8][..], tenant].concat();
         if self.known.read().len() < TENANT_FAMILIES_MAX && self.db.get_pinned(root)?.is_none() {
@@ -132,14 +138,14 @@ impl Tenants {
 
     pub fn write(&self, changes: &Changes) -> Result<(), rocksdb::Error> {
         let mut batch = WriteBatch::default();
-        // Keys are in their order: a tenant's rows of one family follow each other.
+        // The keys are sorted, so a tenant's rows of one family are adjacent.
         let mut last: Option<(&Id, Option<Home<'_>>)> = None;
         for (key, value) in changes {
             let tenant = owner(key);
             if let Some(tenant) = tenant
                 && last.as_ref().is_none_or(|(same, _)| *same != tenant)
             {
-                // The root comes first of all that a tenant has.
+                // The root entry is the first row written for a tenant.
                 let is_root = value.is_some() && key.len() == 1 + ID_BYTES;
                 let home = match self.home(tenant) {
                     None if is_root => self.settle(tenant)?,
@@ -159,7 +165,7 @@ impl Tenants {
         let usages = changes.range(keys::all(Family::Usage)).filter(|(_, value)| value.is_none());
         let gone: Vec<&Id> = usages.filter_map(|(key, _)| key.get(1..)?.first_chunk()).collect();
         if !gone.is_empty() {
-            // What was written before has to last first: it can't be done again without these files.
+            // Flush first: the earlier writes could not be replayed once the column family is gone.
             self.flush()?;
             gone.iter()
                 .filter(|tenant| self.home(tenant).is_some())
@@ -181,10 +187,10 @@ impl Tenants {
     }
 }
 
-/// The rows at one moment.
+/// A view of the rows, on a snapshot if one is given.
 pub struct TenantsMoment<'d> {
     all: &'d Tenants,
-    /// Points to the snapshot, so it is dropped before it.
+    /// Refers to the snapshot, so it must be dropped first.
     point: ReadOptions,
     snapshot: Option<SnapshotWithThreadMode<'d, DB>>,
     tier: Tier,
@@ -219,7 +225,7 @@ impl TenantsMoment<'_> {
             let mut is_over = false;
             show(rows, &part, order, &mut |key, value| {
                 let step = visit(key, value)?;
-                // Where it goes on may be in a later part.
+                // A seek may land in a later part.
                 match (&step, order) {
                     (Walk::On, _) => {}
                     (Walk::Seek(to), Order::Forward) => left.start.clone_from(to),
@@ -235,10 +241,10 @@ impl TenantsMoment<'_> {
         Ok(())
     }
 
-    /// Where the rows of a range stand, in their order.
+    /// Splits a range into parts by column family, in key order.
     fn parts(&self, range: &Range<Key>) -> Vec<(Option<Home<'_>>, Range<Key>)> {
         let of = |family: u8, tenant: &Id| keys::under([&[family][..], tenant].concat());
-        // Nearly always they are one tenant's.
+        // Fast path: nearly every range lies within one tenant.
         if let (Some(tenant), Some(family)) = (owner(&range.start), range.start.first())
             && range.end <= of(*family, tenant).end
         {

@@ -1,4 +1,4 @@
-//! From engine to engine and back, cut off on the way.
+//! Tests of conversions between engines, including interrupted ones.
 
 use std::io;
 
@@ -51,7 +51,8 @@ fn nothing_is_done_beside_a_filer_or_without_metadata() {
     assert!(brought(&path, PathIndexMode::RocksDb, to).unwrap().content.is_some());
 }
 
-/// It would take the copy for a leftover. The conversion goes on over open files, and removes the original at its end.
+/// A starting filer would delete the copy as a leftover. The conversion would continue on its open files and
+/// then delete the original.
 #[test]
 fn a_filer_that_is_started_beside_a_conversion_touches_nothing() {
     let dir = tempfile::tempdir().unwrap();
@@ -70,7 +71,7 @@ fn a_filer_that_is_started_beside_a_conversion_touches_nothing() {
     assert_eq!(dump(&Stored::open_in(PathIndexMode::LevelDb, &path)), whole);
 }
 
-/// A disk on which the metadata of a directory has gone to a database by the time that anybody gets its lock.
+/// A disk on which a move to PostgreSQL finishes just before the directory lock is acquired.
 struct Moving(PathBuf);
 
 impl Disk for Moving {
@@ -109,13 +110,13 @@ fn a_filer_that_is_started_at_the_end_of_a_move_into_a_database_does_not_use_the
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
     drop(Stored::open(&path));
-    // Only where there is a log others may be at work.
+    // The lock is taken only if a log exists.
     std::fs::create_dir(path.join("raft")).unwrap();
     let refused = open(&path, PathIndexMode::RocksDb, 8 << 20, Arc::new(Moving(path.clone()))).err();
     assert!(matches!(refused, Some(OpenStoreError::InPostgres(_))), "{refused:?}");
 }
 
-/// Ends a conversion when so many steps are told.
+/// Interrupts a conversion after `after` progress reports. Returns false if it finished first.
 fn cut_off(path: &Path, to: PathIndexMode, after: usize) -> bool {
     let mut steps = 0;
     let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -133,7 +134,7 @@ fn a_conversion_that_is_cut_off_goes_on_and_never_costs_the_metadata() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("filer");
         let mut stored = Stored::open(&path);
-        // More than is written at once.
+        // More rows than fit in one write batch.
         stored.apply(&commands(4_000));
         let whole = dump(&stored);
         drop(stored);
@@ -162,7 +163,7 @@ fn a_copy_of_other_metadata_is_begun_anew() {
     let saved = dir.path().join("half");
     copy_dir(&half, &saved);
     let sign = std::fs::read(path.join("converting")).unwrap();
-    // A filer ran meanwhile, and somebody put the half back.
+    // A filer runs in the meantime, and the stale partial copy is then put back.
     let mut stored = Stored::open(&path);
     assert!(!half.exists() && !path.join("converting").exists());
     stored.log = commands(4_000).iter().map(encode).collect();
@@ -194,7 +195,7 @@ fn a_row_that_differs_is_found() {
     }
 }
 
-/// A crash after a table was handed over may leave its first name beside the database's, for one and the same file.
+/// A crash after an ingestion can leave the temporary name as a hard link to the database's table file.
 #[test]
 fn a_table_that_was_handed_over_is_never_written_to_again() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,27 +1,28 @@
-//! Crashes between the steps by which the replicated log is shortened, and each rule of that broken on purpose.
+//! Tests crashes between the steps of snapshotting and log purging, and checks that breaking each ordering
+//! rule is detected.
 //!
-//! Fault model: a crash leaves of a database what an engine had made durable by itself or was told to; the log and published
-//! snapshots are whole. At the next start a state that is behind the snapshot takes it, and the log brings the rest, as the consensus
-//! does it.
+//! Fault model: a crash keeps only what the engine had flushed, by itself or on request. The log and
+//! published snapshots stay intact. At the next start, a state that is older than the snapshot installs it
+//! and replays the rest of the log, as the consensus crate does.
 
 use super::*;
 
-/// Rules that are broken, each by one of these.
+/// Deliberate violations of the ordering rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// What was applied is written before what it did, not with it.
+    /// The applied position is written before the commands' changes instead of atomically with them.
     NotAtOnce,
-    /// A snapshot names a command that was applied after it was copied.
+    /// A snapshot is labelled with a command that was applied after it was copied.
     LabelledTooEarly,
-    /// The log is purged up to what was applied, not up to the snapshot.
+    /// The log is purged up to the applied position instead of the snapshot.
     PurgedTooFar,
-    /// The database is copied without what is in memory only.
+    /// The database is copied without a flush.
     Unsynced,
 }
 
 const FAULTS: [Fault; 4] = [Fault::NotAtOnce, Fault::LabelledTooEarly, Fault::PurgedTooFar, Fault::Unsynced];
 
-/// What a member has on its disk beside the database.
+/// A member's durable state apart from the database.
 #[derive(Clone, Default)]
 struct Kept {
     log: Vec<bytes::Bytes>,
@@ -29,7 +30,7 @@ struct Kept {
     snapshot: Option<(usize, PathBuf)>,
 }
 
-/// A member that is cut off after a given number of steps.
+/// A member that crashes after a given number of steps.
 struct Life {
     stored: Stored,
     kept: Kept,
@@ -89,7 +90,7 @@ impl Life {
     }
 }
 
-/// The next start.
+/// Recovers as the next start would.
 fn recovered(mode: PathIndexMode, dir: &Path, kept: Kept) -> Result<Stored, String> {
     let mut stored = Stored::open_in(mode, dir);
     let mut applied = stored.applied();
@@ -105,7 +106,7 @@ fn recovered(mode: PathIndexMode, dir: &Path, kept: Kept) -> Result<Stored, Stri
     Ok(stored)
 }
 
-/// Cut off after `steps` steps; `None` when the life has fewer.
+/// Crashes after `steps` steps and verifies the recovery. Returns `None` if the run has fewer steps.
 fn cut_off(mode: PathIndexMode, fault: Option<Fault>, steps: usize) -> Option<Result<(), String>> {
     let dir = tempfile::tempdir().unwrap();
     let all = commands(240);
@@ -155,14 +156,14 @@ fn a_damaged_database_is_made_again_from_the_snapshot_and_the_log() {
     for mode in PathIndexMode::ALL {
         let first = if mode == PathIndexMode::Memory { "rows" } else { "CURRENT" };
         is_made_again(mode, |database| {
-            // The same inode is in the snapshot.
+            // Unlink the file first, because the snapshot has a hard link to it.
             std::fs::remove_file(database.join(first)).unwrap();
             std::fs::write(database.join(first), "nonsense").unwrap();
         });
     }
 }
 
-/// An engine begins an empty one in its place.
+/// The engine silently creates an empty database in its place.
 #[test]
 fn a_database_that_is_gone_is_made_again_from_the_snapshot_and_the_log() {
     for mode in PathIndexMode::ALL {

@@ -1,4 +1,4 @@
-//! What becomes of a deleted tenant's files, where each has its own.
+//! Tests that a deleted tenant's column family is dropped.
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_namespace::command::{Administer, Change};

@@ -1,4 +1,4 @@
-//! The same histories on a group of three: each command goes through the replicated log, and members end and come back in the middle.
+//! Runs the random histories on a Raft group of three, with members restarting along the way.
 
 use futures::future::join_all;
 use hay_common::ids::ClusterId;
@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 use super::*;
 
 const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
-/// Of so many ends one is the leader's: each costs an election.
+/// Only one in this many restarts hits the leader, because each of those costs an election.
 const LEADER_ENDS_EVERY: usize = 8;
 
 struct Member {
@@ -26,7 +26,7 @@ struct Trio {
     dir: tempfile::TempDir,
     board: Switchboard,
     members: Vec<Option<Member>>,
-    /// Whose rows are shown; `None`: the leader's.
+    /// The member whose rows are read. `None` selects the leader.
     shown: Option<usize>,
     applied: usize,
     ends: usize,
@@ -58,7 +58,7 @@ impl Trio {
         let usual =
             GroupConfig::member_of("filer", dir.join("raft"), ClusterId::from_random(5), address, &peers);
         let config = GroupConfig {
-            // What a sync is worth is shown elsewhere, and a busy machine must not look like a dead leader.
+            // Durability is tested elsewhere, and a busy machine must not look like a dead leader.
             durability: Durability::Async,
             heartbeat: Duration::from_millis(500),
             segment_bytes: MIB as u64,
@@ -80,7 +80,7 @@ impl Trio {
         self.members[place].as_ref().unwrap()
     }
 
-    /// The place of the one that leads.
+    /// Waits for a leader and returns its index.
     fn leader(&self) -> usize {
         for _ in 0..2_400 {
             let leads = |place: &usize| self.member(*place).group.leading().borrow().is_some();
@@ -92,7 +92,7 @@ impl Trio {
         panic!("nobody leads within a minute");
     }
 
-    /// Once more where it was not done because another leads by now.
+    /// Retries a proposal that failed because the leader changed.
     fn again(&self, proposal: &Proposal) -> Reply {
         for _ in 0..20 {
             let group = &self.member(self.leader()).group;
@@ -109,7 +109,7 @@ impl Engine for Trio {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
         self.applied += proposals.len();
         let group = &self.member(self.leader()).group;
-        // In this order they are queued, and share an entry of the log.
+        // The proposals are queued in this order and share a log entry.
         let together = join_all(proposals.iter().map(|proposal| group.propose(encode(proposal))));
         let replies = self.runtime.block_on(together);
         let given = proposals.iter().zip(replies);
@@ -133,7 +133,7 @@ impl Engine for Trio {
         let Member { group, reader } = self.members[place].take().unwrap();
         self.board.unplug(ADDRESSES[place]);
         self.runtime.block_on(group.shutdown()).unwrap();
-        // The last that has the database open.
+        // These are the last handles on the database.
         drop((group, reader));
         self.members[place] = Some(self.open(place));
     }
@@ -144,7 +144,7 @@ fn lives_a_random_history(seed: u64, steps: usize) -> usize {
     let mut history = History::new(&mut trio, seed);
     history.run(steps);
     history.finish();
-    // All three come to the same.
+    // All three members must converge.
     let wanted = dump(&trio);
     for (place, address) in ADDRESSES.iter().enumerate() {
         trio.shown = Some(place);
@@ -168,7 +168,7 @@ fn random_histories_agree_with_the_reference_on_a_group_of_three() {
         seeds.map(|seed| run(seed).unwrap_or_else(|_| panic!("seed {seed}"))).sum()
     };
     let parts = std::thread::scope(|threads| {
-        // Those of every engine; and long ones, in which members come back by snapshots and leaders end.
+        // The seeds that every engine runs, plus long histories with snapshot transfers and leader restarts.
         let parts = [(1000..1016, 120), (1016..1032, 120), (2000..2002, 1_250)];
         parts.map(|(seeds, steps)| threads.spawn(move || live(seeds, steps))).map(|part| part.join().unwrap())
     });

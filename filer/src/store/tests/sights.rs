@@ -1,4 +1,4 @@
-//! What is remembered of who sees what, beside rows of which nothing is remembered.
+//! Compares cached permission decisions with uncached checks.
 
 use hay_common::ids::EntryId;
 use hay_common::random::SeededRandom;
@@ -21,7 +21,7 @@ fn grantee(draw: u64) -> Grantee {
     }
 }
 
-/// Something that changes who sees what, or does nothing.
+/// Applies a random command that may change permissions.
 fn change(market: &mut Market<'_>, draw: &dyn Fn(u64) -> u64) {
     let path = PATHS[draw(PATHS.len() as u64) as usize].to_owned();
     let permit =
@@ -58,7 +58,7 @@ fn change(market: &mut Market<'_>, draw: &dyn Fn(u64) -> u64) {
         12 => market.people(TOKEN, set_role("ann", if draw(2) == 0 { Role::Manager } else { Role::Member })),
         _ => market.administer(Change::SuspendTenant { tenant: of(1) }),
     };
-    // Mostly there is something to be seen.
+    // Keep the tenant active and its files present most of the time.
     if draw(3) > 0 {
         let _ = market.administer(Change::ResumeTenant { tenant: of(1) });
     }
@@ -96,7 +96,7 @@ fn whoever_is_remembered_sees_what_the_rows_say() {
                     let look = |rows: &dyn Rows| {
                         code(query::resolve(&At { rows, clock_ms }, caller, path, WantedChunks::default()))
                     };
-                    // Whoever asks first has it remembered for the next.
+                    // The first lookup fills the cache for the second.
                     let [first, next] = [(); 2].map(|()| {
                         let view = shared.view();
                         let rows = SnapshotRows::of(&view, Tier::Disk);
