@@ -1,5 +1,5 @@
-//! How many calls may be doubled because a server is silent: a share of all, so that a cluster that is slow as a whole is not
-//! loaded twice.
+//! Limits hedged requests to a fraction of all calls, so that hedging cannot double the load on a cluster
+//! that is slow everywhere.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -7,7 +7,7 @@ use hay_common::limits::MIB;
 
 use crate::limits::{HEDGE_PER_CALLS, HEDGES_SAVED_MAX};
 
-/// Saved-up hedges, in parts: a call earns one for itself and one for each MiB, and to double it costs
+/// A token bucket for hedges. A call earns one token plus one per MiB, and hedging it costs
 /// [`HEDGE_PER_CALLS`] times as many.
 pub(crate) struct HedgeBudget(AtomicU32);
 
@@ -19,7 +19,7 @@ impl Default for HedgeBudget {
     }
 }
 
-/// What a call with so many bytes weighs.
+/// Tokens earned by a call of this size.
 fn weight(bytes: usize) -> u32 {
     u32::try_from(1 + bytes / MIB).unwrap_or(u32::MAX)
 }
@@ -29,25 +29,25 @@ fn price(bytes: usize) -> u32 {
 }
 
 impl HedgeBudget {
-    /// A call with so many bytes begins.
+    /// Credits the budget when a call of this size starts.
     pub(crate) fn earn(&self, bytes: usize) {
         self.save(weight(bytes));
     }
 
-    /// A doubled call was worth it.
+    /// Refunds a hedge that won.
     pub(crate) fn refund(&self, bytes: usize) {
         self.save(price(bytes));
     }
 
     fn save(&self, parts: u32) {
-        // Mostly it is full, and nobody writes to what all cores read.
+        // The bucket is usually full. Skip the write then, because all cores read this value.
         if self.0.load(Ordering::Relaxed) < FULL {
             let more = |saved: u32| (saved < FULL).then_some(saved.saturating_add(parts).min(FULL));
             let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
         }
     }
 
-    /// Whether a call with so many bytes may be doubled; it is paid for.
+    /// Pays for hedging a call of this size. Returns false if the budget is too low.
     pub(crate) fn spend(&self, bytes: usize) -> bool {
         let paid = |saved: u32| saved.checked_sub(price(bytes));
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, paid).is_ok()
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn all_chunks_of_a_gateway_may_be_doubled_before_the_first_has_shown_that_it_helps() {
         let budget = HedgeBudget::default();
-        // As many as have a slot, and those that were taken without one.
+        // Chunks in flight: those in slots and those buffered outside them.
         let under_way = CHUNK_BUDGET_BYTES / 100 * (100 - CHUNK_BUDGET_SMALL_PERCENT) / CHUNK_BYTES_MAX;
         assert!((0..under_way * HEDGES_PER_APPEND_MAX).all(|_| budget.spend(CHUNK_BYTES_MAX)));
     }

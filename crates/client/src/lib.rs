@@ -1,4 +1,5 @@
-//! Clients of the inner services, the same over both bindings: domain types in, domain types out.
+//! Clients of the internal services. They take and return domain types, and work the same in process and over
+//! the network.
 
 pub mod filer;
 pub mod group;

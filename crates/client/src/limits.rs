@@ -4,71 +4,74 @@ use std::time::Duration;
 
 use hay_common::limits::{CHUNK_BUDGET_BYTES, KIB, MIB};
 
-// ---- background work of volume servers ----
+// ---- background jobs of volume servers ----
 
-/// A volume server that is asked for such work answers at once, or is not waited for any longer than this.
+/// Timeout for a request that starts or polls a background job. The server replies without waiting for the
+/// job.
 pub const CHORE_ASKED_WAIT: Duration = Duration::from_secs(3);
 
-// ---- clients of the inner services ----
+// ---- clients of the internal services ----
 
-/// Volume servers that one client knows.
+/// Maximum number of volume servers that one client tracks.
 pub const PEERS_MAX: usize = 4_096;
-/// Bytes of a content that a gateway puts into one message: until the server has it, they are in memory twice.
+/// Maximum content bytes in one append message. These bytes are in memory twice until the server has them.
 pub const APPEND_COPIED_BYTES_MAX: usize = 256 * KIB;
-/// Volumes whose places a client remembers; beyond it starts anew.
+/// Capacity of the location cache, in volumes. A full cache is cleared.
 pub const LOCATIONS_CACHED_MAX: usize = 65_536;
-/// Volumes whose places are fetched by one call.
+/// Number of volume locations fetched by one call.
 pub const LOCATIONS_PER_FETCH: u32 = 256;
-/// A writer waits this long for a first lease.
+/// How long a writer waits for a lease when it has no usable volume.
 pub const LEASE_WAIT: Duration = Duration::from_secs(5);
-/// Ingest sessions that one client works with at a time.
+/// Maximum number of ingest sessions in one client's pool.
 pub const SESSIONS_PER_CLIENT: usize = 4;
 
-// ---- gateway, against those who hold on to things ----
+// ---- calls to all members of a group ----
 
-/// Where every member answers from what it has, a newer answer is waited for this long after the first.
+/// When all members are asked for their local state, how long to wait for a newer reply after the first.
 pub const GROUP_NEWER_WAIT: Duration = Duration::from_millis(50);
 
 // ---- replication ----
 
-/// The same for a large needle.
+/// Timeout for appending a large needle.
 pub const APPEND_BULK_TIMEOUT: Duration = Duration::from_secs(20);
-/// A reader asks the next replica when one has not answered, or has sent nothing more, for this long.
+/// A reader moves to the next replica when one has sent no reply, or no further data, for this long.
 pub const READ_REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
-/// A volume server that failed a call is asked last for this long.
+/// A volume server that failed a call is tried last for this long.
 pub const ADDRESS_AVOIDED: Duration = Duration::from_secs(10);
 
-// ---- silent servers ----
+// ---- unresponsive servers ----
 
-/// A volume that has not answered a small append for this long is not waited for alone …
+/// A small append is hedged on another volume after this long without a reply.
 pub const HEDGE_AFTER: Duration = Duration::from_millis(700);
-/// … and a large one may take as long as it does at this rate, in bytes a second, besides.
+/// A large append gets additional time before it is hedged: its transfer time at this rate, in bytes per
+/// second.
 pub const HEDGE_BYTES_PER_S: u64 = 8 * MIB as u64;
-/// Where none could be had, another volume is looked for this often.
+/// Interval between attempts to hedge an append when the last attempt could not start one.
 pub const HEDGE_AGAIN: Duration = Duration::from_millis(50);
-/// That all disks are full is believed of a lease that is no older than this.
+/// A lease in which every volume has a full disk is trusted only up to this age. An older one is renewed
+/// first.
 pub const LEASE_BELIEVED: Duration = Duration::from_millis(100);
-/// Where the lease has no other volume that could fare better, a newer one is asked for as soon as it is so old.
+/// If the lease has no alternative volume for a hedge, it is renewed once it is this old.
 pub const LEASE_AGAIN: Duration = Duration::from_secs(1);
-/// Further volumes that one append is tried on at the same time.
+/// Maximum number of additional volumes on which one append is hedged concurrently.
 pub const HEDGES_PER_APPEND_MAX: usize = 2;
-/// A replica that has not answered a small read for this long is not waited for alone.
+/// A small read is hedged on the next replica after this long without a reply.
 pub const READ_HEDGE_AFTER: Duration = Duration::from_millis(500);
-/// A server that a small read did not wait for is asked last for this long.
+/// A server that was too slow for a small read is tried last for this long.
 pub const READ_HEDGE_AVOIDED: Duration = Duration::from_secs(2);
-/// One call in so many may be doubled in the long run.
+/// On average, one call in this many may be hedged.
 pub const HEDGE_PER_CALLS: u32 = 10;
-/// Doubled calls that are saved up while none is needed, a large one counted once for each MiB: all chunks that a gateway has
-/// under way when a server falls silent may be tried on every further volume at once. They are not in memory twice for that.
+/// Burst size of the hedge budget. A large call counts once per MiB. This lets a gateway hedge all its chunks
+/// in flight on every additional volume when a server stops responding. Hedges share the chunk's memory.
 pub const HEDGES_SAVED_MAX: u32 = (HEDGES_PER_APPEND_MAX * (CHUNK_BUDGET_BYTES / MIB)) as u32;
 
-// ---- places of volumes, and who leads ----
+// ---- volume locations and leaders ----
 
-/// What is known of a volume's places for longer than this is asked for anew, beside the reads: servers die and come back.
+/// Cached locations older than this are refreshed in the background, because servers fail and return.
 pub const LOCATIONS_KEPT: Duration = Duration::from_secs(30);
-/// A reader waits this long for the masters to confirm a place; then any master's map has to do as it stands …
+/// How long a reader waits for a location confirmed by a quorum before it accepts any master's local map.
 pub const LOCATE_PATIENCE: Duration = Duration::from_secs(1);
-/// … and nobody waits for such a confirmation again for this long.
+/// After a confirmation fails, readers do not request another for this long.
 pub const LOCATE_CONFIRM_AGAIN: Duration = Duration::from_secs(5);
-/// Leaders that stand in no list of this process and are remembered.
+/// Maximum number of remembered leaders outside the configured list.
 pub const GROUP_LEARNED_MAX: usize = 4;

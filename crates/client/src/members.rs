@@ -1,42 +1,37 @@
-//! The members of a replicated group (masters, filers), as its leader tells of them.
+//! Membership of a Raft group (masters or filers), as its leader reports it.
 
 use hay_common::ids::MemberId;
 
 /// One member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Which.
     pub id: MemberId,
-    /// Where it answers.
     pub address: String,
-    /// It leads.
     pub leader: bool,
-    /// It votes.
+    /// False for a learner.
     pub voter: bool,
-    /// Entries of the log that it lacks, where the leader knows.
+    /// Number of log entries by which the member lags, if the leader knows.
     pub lag: Option<u64>,
-    /// How long ago it answered the leader, in milliseconds.
+    /// Time since the member last replied to the leader.
     pub heard_ms_ago: Option<u64>,
-    /// Why it did not, if it has not since.
+    /// The last error in contacting the member, if it has not replied since.
     pub problem: Option<String>,
 }
 
-/// What to do with a member.
+/// A membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembersChange {
-    /// One that follows gets a vote.
+    /// Promotes a learner to voter.
     Add,
-    /// It belongs to the group no more.
+    /// Removes the member from the group.
     Remove,
 }
 
-/// What was done to the members, or would be.
+/// The result of a membership change or its dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembersChanged {
-    /// Whom it was about, as it was before.
+    /// The affected member's status before the change.
     pub member: GroupMember,
-    /// Members with a vote before.
     pub voters_before: u32,
-    /// … and after.
     pub voters_after: u32,
 }

@@ -1,4 +1,4 @@
-//! Which volume server answers at which address: in this process, or at the other end of a connection.
+//! Maps addresses to volume servers, in process or remote.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,35 +15,36 @@ use parking_lot::Mutex;
 use crate::limits::{ADDRESS_AVOIDED, PEERS_MAX};
 use crate::places::Places;
 
-/// The volume servers by their addresses. Clones share them.
+/// Volume server clients by address. Clones share the map.
 #[derive(Clone)]
 pub struct Peers(Arc<Inner>);
 
 struct Peer {
     volume: DynVolume,
-    /// It can be dialled again; the server of this process can't.
+    /// A remote server, which can be evicted and dialled again. False for the in-process server.
     is_dialled: bool,
-    /// How many had been dialled when it was last asked for.
+    /// The value of `dialled` when this peer was last used.
     used: AtomicU64,
 }
 
 struct Inner {
-    /// Read at every call, changed hardly ever.
+    /// Read on every call and rarely changed.
     known: ArcSwap<HashMap<String, Arc<Peer>>>,
-    /// Held while it is changed.
+    /// Serialises changes to `known`.
     changing: Mutex<()>,
-    /// How many were dialled so far: the time by which it is known who was not asked for in long.
+    /// Number of servers dialled so far. Serves as the logical clock for LRU eviction.
     dialled: AtomicU64,
     peers_max: usize,
     credentials: Option<Credentials>,
-    /// Servers that failed a call lately: they are asked last.
+    /// Servers that recently failed a call, which are tried last.
     avoided: Mutex<Vec<String>>,
-    /// How many there may be: mostly none, which costs no lock to see.
+    /// Length of `avoided`, so that the common empty case needs no lock.
     avoided_count: AtomicUsize,
 }
 
 impl Peers {
-    /// None yet. With `credentials` unknown addresses are dialled; without, only registered ones answer.
+    /// Creates an empty map. With `credentials`, unknown addresses are dialled. Without, only registered
+    /// servers are reachable.
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self::up_to(PEERS_MAX, credentials)
     }
@@ -60,18 +61,18 @@ impl Peers {
         }))
     }
 
-    /// The server at `address` is this one.
+    /// Registers `volume` as the server at `address`.
     pub fn register(&self, address: &str, volume: DynVolume) {
         let _changing = self.0.changing.lock();
         self.0.keep(address, Peer { volume, is_dialled: false, used: AtomicU64::new(0) });
     }
 
-    /// The server at `address` failed a call: others are asked first for a while.
+    /// Records a failed call, so that `address` is tried last for `ADDRESS_AVOIDED`.
     pub(crate) fn avoid(&self, address: &str) {
         self.avoid_for(address, ADDRESS_AVOIDED);
     }
 
-    /// The same, for another time.
+    /// Like `avoid`, but for the given time.
     pub(crate) fn avoid_for(&self, address: &str, time: Duration) {
         let mut avoided = self.0.avoided.lock();
         if avoided.len() >= PEERS_MAX || avoided.iter().any(|known| known == address) {
@@ -90,9 +91,9 @@ impl Peers {
         });
     }
 
-    /// The addresses in the order in which to ask them for a needle of that key. Keys fall evenly on the replicas, and always
-    /// on the same one, whose page cache may have it; who failed lately comes after the others, and whom the masters hold for
-    /// dead comes last.
+    /// Returns the order in which to try the replicas for `key`. Keys are spread evenly, and each always
+    /// prefers the same replica, whose page cache may hold it. Servers that failed recently come later, and
+    /// those that the masters consider dead come last.
     pub(crate) fn order<'a>(&self, places: &'a Places, key: NeedleKey) -> Vec<&'a String> {
         let (living, dead) = places.by_life();
         let mut order: Vec<&String> = living.iter().collect();
@@ -108,7 +109,7 @@ impl Peers {
         order
     }
 
-    /// The server at `address`. A connection is opened by the first call, not here.
+    /// Returns the client for `address`. The connection opens on the first call.
     pub fn volume(&self, address: &str) -> Result<DynVolume, Failure> {
         match self.0.known.load().get(address) {
             Some(peer) => Ok(self.0.used(peer)),
@@ -123,7 +124,7 @@ impl Peers {
         })?;
         let channels = Channels::lazy(address).map_err(|error| unavailable(error.to_string()))?;
         let _changing = self.0.changing.lock();
-        // Another caller may have been faster.
+        // Another caller may have added it in the meantime.
         if let Some(peer) = self.0.known.load().get(address) {
             return Ok(self.0.used(peer));
         }
@@ -138,7 +139,7 @@ impl Peers {
 impl Inner {
     fn used(&self, peer: &Peer) -> DynVolume {
         let now = self.dialled.load(Ordering::Relaxed);
-        // Written hardly ever: all cores read it.
+        // Write only on a change, because all cores read this value.
         if peer.used.load(Ordering::Relaxed) != now {
             peer.used.store(now, Ordering::Relaxed);
         }
@@ -151,8 +152,8 @@ impl Inner {
         self.known.store(Arc::new(known));
     }
 
-    /// Where there are as many as may be, forgets the half that nobody has asked for in the longest time: servers come back at
-    /// other addresses, and the old ones would pile up.
+    /// If the map is full, evicts the least recently used half of the remote servers. Servers restart at new
+    /// addresses, and the old ones would otherwise accumulate.
     fn make_room(&self) {
         let mut known = HashMap::clone(&self.known.load());
         if known.len() < self.peers_max {
@@ -192,7 +193,7 @@ mod tests {
     async fn addresses_that_nobody_asks_for_any_more_make_room() {
         let peers = dialling(8);
         peers.register("here:1", Arc::new(FakeVolume::default()).served());
-        // A server that comes back at another address again and again, beside one that stays.
+        // One server keeps changing its address while another keeps the same one.
         for n in 1..1000 {
             peers.volume(&address(0)).unwrap();
             peers.volume(&address(n)).unwrap();

@@ -1,28 +1,28 @@
-//! The servers that hold a volume, as far as a client knows.
+//! The addresses of a volume's replicas, as far as a client knows.
 
 use std::sync::Arc;
 
-/// Where a volume can be read. Cheap to clone.
+/// The addresses from which a volume can be read. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Places {
     addresses: Arc<[String]>,
-    /// The first so many are of servers that live, for all that is known.
+    /// The first `living` addresses belong to servers believed to be alive.
     living: usize,
 }
 
 impl Places {
-    /// At the `living`, and at the `dead`: those that the masters have not heard of lately. They may answer all the same.
+    /// `dead` lists servers that the masters have not heard from recently. They may still answer.
     pub fn new(living: Vec<String>, dead: Vec<String>) -> Self {
         let count = living.len();
         Self { addresses: living.into_iter().chain(dead).collect(), living: count }
     }
 
-    /// All addresses, the likeliest first.
+    /// All addresses, live servers first.
     pub fn all(&self) -> &[String] {
         &self.addresses
     }
 
-    /// Those of servers that live, and those of servers that are taken for dead.
+    /// Returns the addresses of the live servers and of those presumed dead.
     pub fn by_life(&self) -> (&[String], &[String]) {
         self.addresses.split_at_checked(self.living).unwrap_or((&self.addresses, &[]))
     }
@@ -39,7 +39,7 @@ impl From<&Places> for Places {
     }
 }
 
-/// Of servers of which nothing bad is known.
+/// Treats all servers as alive.
 impl From<&[String]> for Places {
     fn from(addresses: &[String]) -> Self {
         Self { addresses: addresses.into(), living: addresses.len() }

@@ -1,7 +1,7 @@
-//! Needles that are to be nowhere any more.
+//! Deletes needles from all replicas of a volume.
 //!
-//! A needle that one replica keeps may come back: replicas complete each other. So it is gone only when every server that has the
-//! volume says so, and none came to it meanwhile.
+//! Replicas copy missing needles from each other, so a needle left on one replica can come back. It counts as
+//! deleted only when every member has confirmed the delete and no member has joined in the meantime.
 
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
@@ -12,7 +12,7 @@ use crate::grpc;
 use crate::master::VolumeInfo;
 use crate::peers::Peers;
 
-/// Deletes needles on all servers that the masters name. Cheap to clone.
+/// Deletes needles on all servers that the volume map lists. Cheap to clone.
 #[derive(Clone)]
 pub struct Remover {
     master: DynMaster,
@@ -20,16 +20,15 @@ pub struct Remover {
 }
 
 impl Remover {
-    /// By the map of `master`, on `peers`.
     pub fn new(master: DynMaster, peers: Peers) -> Self {
         Self { master, peers }
     }
 
-    /// Deletes needles of one volume; tells of each, in the order of `names`, whether it is gone for good. Repeatable.
+    /// Deletes needles of one volume. Returns a result for each of `names`, which is `Ok` if the needle is
+    /// permanently gone. Idempotent.
     ///
     /// # Errors
-    /// What keeps all of them from being gone: a server of the volume that is away or being filled, or masters that can't say which
-    /// they are.
+    /// Fails as a whole if a member is down or under repair, or if the masters cannot confirm the membership.
     pub async fn remove(
         &self,
         volume: VolumeId,
@@ -55,7 +54,8 @@ impl Remover {
                     .and(answer.map_err(|failure| at(&member.address, failure)));
             }
         }
-        // Whoever joined while needles were deleted may have copied them just before. Every change of members raises the epoch.
+        // A member that joined during the delete may have copied the needles just before. Every membership
+        // change raises the epoch.
         match self.find(volume).await? {
             Some(after) if after.epoch != before.epoch => {
                 let text = format!("volume {volume} went on to another epoch meanwhile");
@@ -65,8 +65,9 @@ impl Remover {
         }
     }
 
-    /// What a majority of the masters says of a volume. `None` where they have dropped it: they do that only to one that holds
-    /// nothing. One that they never gave is none of theirs, and nothing can be said of it.
+    /// Returns the volume's record, confirmed by a master quorum. Returns `None` if the masters dropped it,
+    /// which they do only with empty volumes. An id that they never assigned is an error, since nothing is
+    /// known about it.
     async fn find(&self, volume: VolumeId) -> Result<Option<VolumeInfo>, Failure> {
         let page = grpc::master::volume_map(&self.master, vec![volume], VolumeId(0), 1).await?;
         let last_given = page.last_given;
@@ -85,7 +86,7 @@ fn at(address: &str, failure: Failure) -> Failure {
     Failure::new(failure.code, format!("{address}: {}", failure.message))
 }
 
-/// Who can't say now that needles are gone.
+/// Returns the reason why a delete cannot be confirmed on all replicas now, if any.
 fn hindrance(volume: &VolumeInfo) -> Option<String> {
     let id = volume.id;
     if volume.members.is_empty() {
@@ -175,7 +176,7 @@ mod tests {
     #[tokio::test]
     async fn a_server_that_is_away_or_being_filled_keeps_all_from_being_gone() {
         let stage = stage();
-        // One that is silent and one that is being filled are added.
+        // The fake master now adds a dead member and one that is still being copied.
         stage.master.is_calm.store(false, Ordering::SeqCst);
         assert_eq!(stage.remove(VOLUME).await, Err(ErrorCode::Unavailable));
         assert_eq!(stage.left(), [2, 2]);

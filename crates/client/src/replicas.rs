@@ -1,4 +1,4 @@
-//! A volume's servers one by one, for whoever compares what they have.
+//! Access to individual replicas of a volume, for callers that compare their contents.
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
@@ -16,37 +16,37 @@ use crate::volume::{Data, NeedleRange, VolumeClient};
 /// A needle as a server lists it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedNeedle {
-    /// First half of its name.
+    /// With `cookie`, the needle's name.
     pub key: NeedleKey,
-    /// Second half.
     pub cookie: Cookie,
-    /// Bytes of its data.
+    /// Data length in bytes.
     pub length: u32,
-    /// When it was stored at the latest, in ms since 1970 by the server's clock; `None` where that can't be told.
+    /// Upper bound on when the needle was stored, in ms since the Unix epoch by the server's clock. `None` if
+    /// unknown.
     pub stored_ms: Option<u64>,
 }
 
-/// Where a listing goes on: in which writing of the volume's file, at which place, and how old that is.
+/// A cursor in a listing of needles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListPlace {
-    /// Of the file: places in another one say nothing.
+    /// Identifies the volume's file. Offsets are not valid across incarnations.
     pub incarnation: Incarnation,
-    /// In bytes.
+    /// File offset in bytes.
     pub offset: u64,
-    /// As the server said.
+    /// Timestamp of the data at `offset`, as returned by the server.
     pub ms: u64,
 }
 
-/// Some needles of a volume.
+/// A page of a volume's needles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedPage {
-    /// In the order of the file.
+    /// In file order.
     pub needles: Vec<ListedNeedle>,
-    /// `None` after the last.
+    /// Cursor for the next page. `None` after the last.
     pub next: Option<ListPlace>,
 }
 
-/// Reads needles from servers that are named. Cheap to clone.
+/// Lists and reads needles on specific servers. Cheap to clone.
 #[derive(Clone)]
 pub struct ReplicaReader {
     master: DynMaster,
@@ -55,15 +55,14 @@ pub struct ReplicaReader {
 }
 
 impl ReplicaReader {
-    /// By the map of `master`, on `peers`.
     pub fn new(master: DynMaster, peers: Peers) -> Self {
         Self { master, volumes: VolumeClient::new(peers.clone()), peers }
     }
 
-    /// What a majority of the masters says of a volume.
+    /// Returns a volume's record, confirmed by a master quorum.
     ///
     /// # Errors
-    /// `volume_not_found`, or that they can't say.
+    /// Returns `volume_not_found` if the map has no such volume. Also fails without a quorum.
     pub async fn volume(&self, id: VolumeId) -> Result<VolumeInfo, Failure> {
         let page = grpc::master::volume_map(&self.master, vec![id], VolumeId(0), 1).await?;
         page.volumes.into_iter().find(|info| info.id == id).ok_or_else(|| {
@@ -71,10 +70,7 @@ impl ReplicaReader {
         })
     }
 
-    /// All volumes that a majority of the masters knows.
-    ///
-    /// # Errors
-    /// That they can't say.
+    /// Returns all volumes in the map, confirmed by a master quorum.
     pub async fn volumes(&self) -> Result<Vec<VolumeInfo>, Failure> {
         let mut volumes: Vec<VolumeInfo> = Vec::new();
         loop {
@@ -89,11 +85,8 @@ impl ReplicaReader {
         }
     }
 
-    /// The next needles of a sealed volume as the server at `address` has it. From the first on where its file was written anew since
-    /// the last page.
-    ///
-    /// # Errors
-    /// Why it does not list them.
+    /// Lists the next page of a sealed volume's needles on the server at `address`. Restarts from the
+    /// beginning if the file was rewritten since the previous page.
     pub async fn list(
         &self,
         address: &str,
@@ -103,11 +96,8 @@ impl ReplicaReader {
         self.list_from(address, volume, from, false).await
     }
 
-    /// The same of any volume, also one that takes writes, and of a copy that no master has confirmed: for whoever looks for what there is, and
-    /// concludes nothing from what there is not.
-    ///
-    /// # Errors
-    /// Why it does not list them.
+    /// Like `list`, but also accepts a writable volume or an unconfirmed replica. The caller must not
+    /// conclude anything from a needle's absence.
     pub async fn list_as_it_stands(
         &self,
         address: &str,
@@ -132,17 +122,14 @@ impl ReplicaReader {
         }
     }
 
-    /// Part of a needle as the server at `address` has it, and no other.
-    ///
-    /// # Errors
-    /// Why it does not give it.
+    /// Reads a range of a needle from the server at `address` only.
     pub async fn read(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
         let only = Places::new(vec![address.to_owned()], Vec::new());
         let mut parts = match self.volumes.read(only, range).await? {
             Data::Whole(data) => return Ok(data),
             Data::Parts(parts) => parts,
         };
-        // At most a chunk.
+        // The range is at most one chunk long.
         let mut data = BytesMut::with_capacity(range.length as usize);
         while let Some(part) = parts.next().await {
             data.extend_from_slice(&part?);

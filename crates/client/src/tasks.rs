@@ -1,14 +1,17 @@
-//! Work whose end others wait for, too.
+//! Runs work that holds a shared resource in its own task.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::RequestContext;
 use tokio::task::JoinSet;
 
-/// Does something in a task of its own, as a part of the same request. It gets on although whoever wants it is not polled for a while, as
-/// happens to one of several futures, and ends with him: so he never keeps from others what it holds.
+/// Runs `work` in its own task, in the current request's context.
+///
+/// The work proceeds even while the caller is not polled, as can happen to one of several futures, and is
+/// aborted when the caller is dropped. A stalled caller therefore cannot block others on a resource that the
+/// work holds.
 ///
 /// # Errors
-/// Those of the work; `internal` where it broke off.
+/// Returns the error of `work`, or `internal` if the task panicked or was cancelled.
 pub async fn on_its_own<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {

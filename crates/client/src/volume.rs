@@ -1,4 +1,4 @@
-//! Needles: stored on a leased volume, read from any replica.
+//! Appends needles to leased volumes and reads them from any replica.
 
 mod chores;
 mod read;
@@ -20,69 +20,60 @@ use crate::peers::Peers;
 
 pub use chores::{Chore, ChoreState, ChoreStatus};
 
-/// Part of one needle's data.
+/// A byte range of one needle's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeedleRange {
-    /// The volume that holds the needle.
     pub volume: VolumeId,
-    /// The needle's key.
     pub key: NeedleKey,
-    /// The needle's cookie.
     pub cookie: Cookie,
-    /// The first byte.
+    /// Offset of the first byte within the needle's data.
     pub offset: u32,
-    /// How many bytes, exactly.
+    /// Exact number of bytes.
     pub length: u32,
 }
 
-/// The bytes of a range in order; together exactly its length, or an error.
+/// A range's bytes, in order. The stream yields exactly the range's length, or an error.
 pub type Parts = Pin<Box<dyn Stream<Item = Result<Bytes, Failure>> + Send>>;
 
-/// What a read gives.
+/// The result of a read.
 pub enum Data {
-    /// All of it.
+    /// The whole range in one buffer.
     Whole(Bytes),
-    /// Parts of at most 1 MiB.
+    /// A stream of parts of at most 1 MiB.
     Parts(Parts),
 }
 
-/// What one volume server holds.
+/// A volume server's volumes and disk space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeServerStatus {
-    /// The server.
     pub node: NodeId,
-    /// Its volumes.
     pub volumes: Vec<VolumeReport>,
-    /// Bytes free on its disks.
+    /// Free disk space.
     pub free_bytes: u64,
-    /// Bytes of its disks.
+    /// Total disk space.
     pub total_bytes: u64,
     /// `sync` or `async`.
     pub durability: String,
-    /// Why it can't do its work yet.
+    /// Why the server is not ready, if it is not.
     pub not_ready: Option<String>,
 }
 
 /// One volume as its server sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeReport {
-    /// Which volume.
     pub id: VolumeId,
     /// The highest epoch seen.
     pub epoch: Epoch,
-    /// What it is for.
     pub class: SizeClass,
-    /// Whether it takes appends.
     pub state: VolumeState,
-    /// Why it takes none here.
+    /// Why this replica is read-only, if it is.
     pub read_only_reason: Option<String>,
-    /// Bytes of its data file in use.
+    /// Bytes used in the data file.
     pub size_bytes: u64,
-    /// Needles in it.
     pub needles: u64,
-    /// Bytes that nothing refers to any more.
+    /// Bytes that compaction could reclaim.
     pub garbage_bytes: u64,
-    /// Which writing of the file.
+    /// Identifies the volume's file. Changes when the file is rewritten.
     pub incarnation: Incarnation,
 }
 
@@ -90,18 +81,17 @@ pub struct VolumeReport {
 #[derive(Clone)]
 pub struct VolumeClient {
     peers: Peers,
-    /// Of reads.
+    /// The hedge budget for reads.
     hedges: Arc<HedgeBudget>,
 }
 
 impl VolumeClient {
-    /// Over `peers`.
     pub fn new(peers: Peers) -> Self {
         Self { peers, hedges: Arc::default() }
     }
 
-    /// Stores one needle on the leased volume: when this returns it is on disk on every replica. Is not repeated
-    /// here: after a failure it is the caller who draws another cookie or takes another volume.
+    /// Appends one needle to the leased volume. On success, it is on disk on every replica. This does not
+    /// retry: after a failure, the caller picks another cookie or volume.
     pub async fn append(
         &self,
         target: &LeasedVolume,
@@ -129,14 +119,15 @@ impl VolumeClient {
         if target.replicas.len() < 2 {
             return call.await;
         }
-        // Where there are several servers another may do: nobody waits for a silent one as long as a call may take.
+        // With several servers another volume may work, so do not wait the full RPC timeout for an
+        // unresponsive one.
         let patience = if is_small { APPEND_TIMEOUT } else { APPEND_BULK_TIMEOUT };
         let appended = tokio::time::timeout(patience, call).await.unwrap_or_else(|_| Err(silent(primary)));
         self.noted(primary, appended)
     }
 
-    /// Stores small needles on the leased volume by one call; for each, in order, whether it is on disk on every replica. Together they
-    /// fit an inner message.
+    /// Appends small needles to the leased volume in one call. They must fit in one message. Returns a result
+    /// for each, which is `Ok` if the needle is on disk on every replica.
     pub(crate) async fn append_together(
         &self,
         target: &LeasedVolume,
@@ -149,7 +140,7 @@ impl VolumeClient {
         self.noted(primary, appended)
     }
 
-    /// The outcome of a call; a server that could not be reached is asked last for a while.
+    /// Passes `outcome` through, and deprioritises the server if it was unreachable.
     fn noted<T>(&self, address: &str, outcome: Result<T, Failure>) -> Result<T, Failure> {
         if let Err(failure) = &outcome
             && is_of_server(failure.code)
@@ -159,13 +150,13 @@ impl VolumeClient {
         outcome
     }
 
-    /// What the server at `address` holds.
+    /// Returns the status of the server at `address`.
     pub async fn status(&self, address: &str) -> Result<VolumeServerStatus, Failure> {
         grpc::volume::status(&self.peers.volume(address)?).await
     }
 }
 
-/// Whether a failure is that of a server, whatever is asked of it.
+/// Whether `code` indicates a problem with the server rather than with the request.
 pub(crate) fn is_of_server(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::Unavailable | ErrorCode::DeadlineExceeded | ErrorCode::CredentialRefused)
 }

@@ -1,6 +1,7 @@
-//! A content onto whichever volume takes it. What goes wrong with one volume is repeated on another, and a volume that is
-//! silent is not waited for alone: after a while the content is stored on a second one too, and the first answer counts.
-//! The other needle, should it come to be, is nobody's, as after any answer that was lost.
+//! Stores contents on leased volumes, with retries and hedging.
+//!
+//! A failed append is retried on another volume. A slow append is hedged on another volume, and the first
+//! success wins. A losing append may leave an orphan needle, as any lost reply can.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,24 +23,21 @@ use crate::limits::{HEDGE_AFTER, HEDGE_AGAIN, HEDGE_BYTES_PER_S, HEDGES_PER_APPE
 use crate::master::{MasterClient, Writable};
 use crate::volume::{VolumeClient, is_of_server};
 
-/// How often a content is tried on other volumes.
+/// Retry policy for appends on other volumes.
 pub const REPEATS: RetryPolicy = RetryPolicy {
     attempts_max: 8,
     pause_first: Duration::from_millis(10),
     pause_max: Duration::from_secs(1),
 };
 
-/// Where a content is now, on every replica and synced.
+/// The location of a content that is synced on every replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stored {
-    /// The volume.
     pub volume: VolumeId,
     /// The epoch in which it was appended.
     pub epoch: Epoch,
-    /// The needle's cookie.
     pub cookie: Cookie,
-    /// Volumes that it was begun on besides, because others were silent. Each may come to hold a needle of it that nobody
-    /// refers to.
+    /// Number of hedged appends that were started. Each may leave an orphan needle.
     pub hedges: u32,
 }
 
@@ -54,7 +52,6 @@ struct Inner {
     hedges: HedgeBudget,
 }
 
-/// What is to be stored.
 struct Content {
     key: NeedleKey,
     codec: Codec,
@@ -62,36 +59,34 @@ struct Content {
     data: Bytes,
 }
 
-/// One of several small contents that are stored by one call.
+/// One of several small contents that are stored in one call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Together {
-    /// The needle's key.
     pub key: NeedleKey,
-    /// How `data` are coded.
     pub codec: Codec,
-    /// What the needle holds.
+    /// The needle's data, already encoded with `codec`.
     pub data: Bytes,
 }
 
 impl Writer {
-    /// Onto the volumes that `master` leases, by `volumes`.
+    /// Creates a writer that gets its lease from `master` and appends through `volumes`.
     pub fn new(master: MasterClient, volumes: VolumeClient, random: SharedRandom) -> Self {
         Self(Arc::new(Inner { master, volumes, random, hedges: HedgeBudget::default() }))
     }
 
-    /// Stores `data` under `key`, with a cookie of its own.
+    /// Stores `data` under `key` with a random cookie.
     ///
     /// # Errors
-    /// What the last try said.
+    /// Returns the failure of the last attempt.
     pub async fn store(&self, key: NeedleKey, codec: Codec, data: Bytes) -> Result<Stored, Failure> {
         let class = if data.len() <= SMALL_CONTENT_BYTES_MAX { SizeClass::Small } else { SizeClass::Large };
         self.store_in(class, key, codec, data).await
     }
 
-    /// The same in a volume of `class`, however many bytes they are.
+    /// Like `store`, but uses a volume of `class` regardless of the size.
     ///
     /// # Errors
-    /// What the last try said.
+    /// Returns the failure of the last attempt.
     pub async fn store_in(
         &self,
         class: SizeClass,
@@ -105,7 +100,7 @@ impl Writer {
         loop {
             attempt += 1;
             let failure = match self.0.master.writable(class).await {
-                // No volume is left, and the masters know of no room for another.
+                // No volume is left, and the masters have no space for a new one.
                 Err(failure) if failure.code == ErrorCode::StorageFull => return Err(failure),
                 Err(failure) => failure,
                 Ok(first) => match self.try_hedged(first, &content).await {
@@ -113,7 +108,8 @@ impl Writer {
                     Err(failure) => failure,
                 },
             };
-            // One full disk is no reason to refuse a content; where all are, the client should hear it soon.
+            // One full disk is no reason to fail, but if all are full the client should get the error
+            // quickly.
             let is_full = failure.code == ErrorCode::StorageFull && !self.0.master.may_have_room(class).await;
             if is_full || !elsewhere(failure.code) {
                 return Err(failure);
@@ -126,19 +122,21 @@ impl Writer {
         }
     }
 
-    /// On how many servers a small content stands that is stored now.
+    /// Returns the number of replicas that a small content would get now.
     ///
     /// # Errors
-    /// When no volume is leased.
+    /// Fails if no volume is leased.
     pub async fn replicas(&self) -> Result<usize, Failure> {
         Ok(self.0.master.writable(SizeClass::Small).await?.volume.replicas.len())
     }
 
-    /// Stores small contents in one volume, each with a cookie of its own. For each, in order, where it is. It is tried once: whoever
-    /// can wait asks again, and is given another volume where this one failed. Together they fit an inner message.
+    /// Stores small contents in one volume with one call, each with a random cookie. They must fit in one
+    /// message. Returns each content's location, in order.
+    ///
+    /// This makes one attempt. If the volume failed, the caller's retry gets another.
     ///
     /// # Errors
-    /// What kept all of them from being stored. Some may be there all the same.
+    /// Fails if the call as a whole fails. Some contents may have been stored anyway.
     pub async fn store_together(
         &self,
         contents: Vec<Together>,
@@ -165,7 +163,7 @@ impl Writer {
             .collect())
     }
 
-    /// One try: on the `first` volume, and on others too while there is no answer.
+    /// Makes one attempt on `first`, and hedges it on other volumes if it is slow.
     async fn try_hedged(&self, first: Writable, content: &Content) -> Result<Stored, Failure> {
         let mut trying = pin!(self.try_at(first.clone(), content));
         let patience = patience(content.data.len());
@@ -175,8 +173,8 @@ impl Writer {
         }
     }
 
-    /// The first good answer of a try that is silent and of others that are begun now; where there is none, what the weightiest
-    /// failure said.
+    /// Races the slow attempt `trying` against hedges on other volumes. Returns the first success or, if all
+    /// fail, the most significant failure.
     async fn hedge<'a>(
         &'a self,
         silent: Writable,
@@ -191,7 +189,7 @@ impl Writer {
         let mut failure: Option<Failure> = None;
         loop {
             let may = begun < HEDGES_PER_APPEND_MAX && failure.as_ref().is_none_or(|f| elsewhere(f.code));
-            // One that can't be paid for yet may be soon.
+            // If no hedge can be started now, check again soon: the budget may have refilled.
             let mut pause = HEDGE_AGAIN;
             if let Some(other) = may.then(|| self.another(&silent, content)).flatten() {
                 pause = patience;
@@ -204,14 +202,15 @@ impl Writer {
             let outcome =
                 if may { tokio::time::timeout(pause, tries.next()).await } else { Ok(tries.next().await) };
             match outcome {
-                // Still silent, all of them.
+                // No volume has answered yet.
                 Err(_) => {}
                 Ok(Some((at, Ok(stored)))) => {
                     self.found(&silent, at, content, begun);
                     return Ok(Stored { hedges: begun as u32, ..stored });
                 }
                 Ok(Some((at, Err(next)))) => {
-                    // It has spoken. What can't be helped elsewhere counts more than what can.
+                    // This volume has answered. A non-retryable failure takes precedence over a retryable
+                    // one.
                     silent.retain(|target| target.volume.volume != at);
                     failure = failure.filter(|before| !elsewhere(before.code)).or(Some(next));
                 }
@@ -223,8 +222,9 @@ impl Writer {
         }
     }
 
-    /// One answered while others that were asked before it are silent: their servers are asked last for a while. The `begun`
-    /// hedges were worth it, the one that found nothing as well: who is silent can't be seen beforehand.
+    /// Handles a success on volume `at`. If volumes tried earlier still have not answered, deprioritises
+    /// their servers and refunds all `begun` hedges. That includes a losing hedge, since the faulty server
+    /// could not be known in advance.
     fn found(&self, silent: &[Writable], at: VolumeId, content: &Content, begun: usize) {
         let Some(place) = silent.iter().position(|target| target.volume.volume == at) else { return };
         let (before, rest) = silent.split_at(place);
@@ -234,7 +234,7 @@ impl Writer {
         }
     }
 
-    /// Another volume than the `silent` ones, if one is worth it.
+    /// Picks a volume for a hedge and pays for it. Returns `None` if there is no candidate or no budget.
     fn another(&self, silent: &[Writable], content: &Content) -> Option<Writable> {
         let other = self.0.master.writable_besides(content.class, silent, self.0.random.u32())?;
         self.0.hedges.spend(content.data.len()).then_some(other)
@@ -254,16 +254,17 @@ impl Writer {
         }
     }
 
-    /// What a failure says of a volume and of its first server.
+    /// Records what a failure implies about the volume and its primary.
     fn note(&self, target: &Writable, code: ErrorCode) {
-        // A full disk or a full queue passes, and is no fault of the volume's: avoided, it would stay out of use for long
-        // after. That a needle is there, after an answer that was lost, is none either: the next try has another cookie.
+        // A full disk or queue is temporary and not the volume's fault, and skipping the volume would idle it
+        // long afterwards. A duplicate needle after a lost reply is harmless too, since the next attempt uses
+        // another cookie.
         let passing =
             matches!(code, ErrorCode::StorageFull | ErrorCode::Overloaded | ErrorCode::NeedleExists);
         if elsewhere(code) && !passing {
             self.0.master.avoid(target.volume.volume);
         }
-        // The other volumes of a server that is full, or does not answer, would be no better.
+        // The other volumes of a full or unresponsive server would fail too.
         let Some(primary) = target.volume.replicas.first() else { return };
         if code == ErrorCode::StorageFull {
             self.0.master.avoid_full_server(primary);
@@ -273,12 +274,12 @@ impl Writer {
     }
 }
 
-/// How long a volume may be silent about so many bytes before another one is tried too.
+/// How long an append of this size may take before it is hedged.
 fn patience(bytes: usize) -> Duration {
     HEDGE_AFTER + Duration::from_micros(bytes as u64 * 1_000_000 / HEDGE_BYTES_PER_S)
 }
 
-/// Whether another volume, or the same one later, may take what this one did not.
+/// Whether the append may succeed on another volume, or on this one later.
 fn elsewhere(code: ErrorCode) -> bool {
     matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater)
 }

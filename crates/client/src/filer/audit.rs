@@ -1,4 +1,4 @@
-//! The audit log.
+//! Queries of the audit log.
 
 use bytes::Bytes;
 use hay_common::audit::Part;
@@ -8,36 +8,36 @@ use hay_common::ids::{PrincipalId, TenantId};
 use super::{Caller, FilerClient};
 use crate::grpc::audit as grpc;
 
-/// Which records are asked for.
+/// A query for audit records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Audit {
-    /// Of this tenant; `None`: of the caller's own, for an administrator of all and of the cluster.
+    /// If `None`, the caller's tenant, or for an administrator all tenants and the cluster.
     pub tenant: Option<TenantId>,
-    /// Where the page before ended; empty: from the first on.
+    /// `next` of the previous page. Empty for the first page.
     pub after: Bytes,
-    /// At most so many.
+    /// Maximum page size.
     pub limit: u32,
-    /// Only what this principal did.
+    /// Selects only this principal's actions.
     pub principal: Option<PrincipalId>,
-    /// Only from this moment on, in ms since 1970.
+    /// Start of the time range, in ms since the Unix epoch.
     pub since_ms: u64,
-    /// Only up to this moment.
+    /// End of the time range.
     pub until_ms: Option<u64>,
-    /// Only what was done to something whose name begins so.
+    /// Selects only actions on objects whose name has this prefix.
     pub prefix: String,
 }
 
-/// A page of the log.
+/// A page of audit records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditPage {
-    /// Chain by chain.
+    /// The records, grouped by chain.
     pub parts: Vec<Part>,
-    /// Where to go on; empty after the last page.
+    /// Cursor for the next page. Empty after the last.
     pub next: Bytes,
 }
 
 impl FilerClient {
-    /// A page of the audit log.
+    /// Reads a page of the audit log.
     pub async fn audit(&self, caller: Caller, wanted: Audit) -> Result<AuditPage, Failure> {
         self.once_more(wanted, |wanted| grpc::audit(&self.0.filer, caller, wanted)).await
     }

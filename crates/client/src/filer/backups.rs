@@ -1,4 +1,4 @@
-//! Backups of the metadata.
+//! Metadata backups.
 
 use std::time::Duration;
 
@@ -10,40 +10,40 @@ use hay_common::model::Copy;
 use super::{Caller, FilerClient};
 use crate::grpc::backups as grpc;
 
-/// A backup that is kept.
+/// A retained backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
-    /// Which.
     pub id: BackupId,
-    /// When it was begun, in ms since 1970.
+    /// When the backup started, in ms since the Unix epoch.
     pub taken_ms: u64,
-    /// In how many ms it is forgotten; `None`: only when it is released.
+    /// Time until the backup expires. `None` if it is kept until released.
     pub left_ms: Option<u64>,
-    /// The metadata came from this one.
+    /// The current metadata was restored from this backup.
     pub is_source: bool,
-    /// Bytes of its rows and their SHA-256, while they can be read.
+    /// Size in bytes and SHA-256 of the export, while it is readable.
     pub rows: Option<(u64, [u8; 32])>,
-    /// They are being written.
+    /// The export is being written.
     pub is_coming: bool,
-    /// Why they can't be read, for people; empty where nothing went wrong.
+    /// Human-readable reason why the export is unreadable. Empty if there was no error.
     pub problem: String,
-    /// All of it stands in volumes.
+    /// The whole backup is stored in volumes.
     pub in_volumes: bool,
 }
 
-/// What is to be done about backups.
+/// A change to the set of backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupsChange {
-    /// A new one, of what is there now. What it refers to is kept for so long.
+    /// Starts a backup of the current state, which pins its contents for the given time.
     Begin(BackupId, Duration),
-    /// One is not kept any more.
+    /// Releases a backup.
     Release(BackupId),
-    /// The part of that number stands in a volume.
+    /// Records that the part with this number is stored in a volume.
     Stored(BackupId, u32, Copy),
 }
 
 impl FilerClient {
-    /// Does what is asked for, once, and gives the backups that are kept. The audit log tells who `caller` is: whether he may has to be asked before.
+    /// Applies `change`, if any, at most once, and returns the retained backups. `caller` is used only for
+    /// the audit log and must be authorised beforehand.
     pub async fn backups(
         &self,
         caller: Caller,
@@ -52,8 +52,8 @@ impl FilerClient {
         self.once_more((), |()| grpc::backups(&self.0.filer, caller, change)).await
     }
 
-    /// The rows of a backup from byte `offset` on, as many as go into one answer. Whoever asks behind the last has all of them, and they
-    /// are removed.
+    /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that
+    /// the download is complete, and removes the export.
     pub async fn read_backup(&self, id: BackupId, offset: u64) -> Result<Bytes, Failure> {
         self.once_more((), |()| grpc::read_backup(&self.0.filer, id, offset)).await
     }

@@ -1,4 +1,4 @@
-//! What changed in a tree, for those who follow it.
+//! The change feed of a tree.
 
 use std::time::Duration;
 
@@ -9,77 +9,72 @@ use hay_common::ids::{ContentHash, EntryId};
 use super::{Caller, FilerClient};
 use crate::grpc::changes as grpc;
 
-/// From where on changes are read.
+/// Where to start reading changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Since {
-    /// Only what comes from now on.
+    /// Only new changes.
     Now,
-    /// The oldest that is kept.
+    /// The oldest retained change.
     Oldest,
-    /// What comes after a place that the filer has named.
+    /// After a cursor that the filer returned.
     Cursor(Bytes),
 }
 
-/// Which changes are asked for.
+/// A query for changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changes {
-    /// From where on.
     pub since: Since,
-    /// Only what concerns paths that begin so.
+    /// Selects only changes to paths with this prefix.
     pub prefix: String,
-    /// At most so many.
+    /// Maximum page size.
     pub limit: u32,
-    /// Where there is none yet, how long the next one is waited for. The filer may answer sooner.
+    /// Maximum time to wait if there are no changes yet. The filer may reply sooner.
     pub wait: Duration,
 }
 
-/// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// A file or a directory is there that was not.
+    /// A file or directory was created.
     Created,
-    /// A file has another content.
+    /// A file's content was replaced.
     Replaced,
-    /// A file is gone, or a directory with all that was below it.
+    /// A file, or a directory and everything below it, was removed.
     Removed,
-    /// A file, or a directory with all that is below it, has another name.
+    /// A file, or a directory and everything below it, was renamed.
     Renamed,
 }
 
-/// A change of a tree.
+/// One record of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TreeChange {
-    /// The place behind it.
+    /// Cursor for resuming after this change.
     pub cursor: Bytes,
-    /// When, in ms since 1970.
+    /// Time of the change, in ms since the Unix epoch.
     pub ms: u64,
-    /// What happened.
     pub kind: ChangeKind,
-    /// To which entry.
     pub id: EntryId,
-    /// Where it is, or was. A directory's ends in a slash.
+    /// The entry's path, or its last path if it was removed. A directory's path ends in a slash.
     pub path: String,
-    /// Where it was before it was renamed.
+    /// For a rename, the old path.
     pub from: Option<String>,
-    /// Of a file that is there, its content hash and bytes.
+    /// Content hash and size, for a file that exists after the change.
     pub file: Option<(ContentHash, u64)>,
-    /// Whether it is the mount of a shared namespace.
+    /// Whether the entry is the mount of a shared namespace.
     pub is_mount: bool,
 }
 
-/// A page of changes, in the order of the commits.
+/// A page of changes, in commit order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangesPage {
-    /// Those that are wanted.
     pub changes: Vec<TreeChange>,
-    /// Where to go on.
+    /// Cursor for the next page.
     pub next: Bytes,
-    /// Whether there is more already.
+    /// Whether more changes are already available.
     pub more: bool,
 }
 
 impl FilerClient {
-    /// What changed in a tree since a moment.
+    /// Reads a page of a tree's change feed.
     pub async fn changes(&self, caller: Caller, changes: Changes) -> Result<ChangesPage, Failure> {
         self.once_more(changes, |changes| grpc::changes(&self.0.filer, caller, changes)).await
     }

@@ -1,4 +1,4 @@
-//! Files that are made of others.
+//! Files composed from other files: server-side copy, concatenation and patching.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, EntryId, TenantId};
@@ -6,24 +6,23 @@ use hay_common::ids::{ContentHash, EntryId, TenantId};
 use super::{Caller, Content, FilerClient, Put, PutFile, Ticket};
 use crate::grpc::filer as grpc;
 
-/// A file of which another is made.
+/// A source file of a composition, as it was when read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Original {
-    /// In whose tree, where that is not the one of the caller's own tenant.
+    /// The tenant whose tree holds the file, if not the caller's own.
     pub tree: Option<TenantId>,
-    /// Where it stands.
     pub path: String,
-    /// What stood there when it was looked at.
     pub entry: EntryId,
-    /// What that held.
     pub hash: ContentHash,
-    /// When it was stored, in ms since 1970.
+    /// Modification time, in ms since the Unix epoch.
     pub modified_ms: u64,
 }
 
 impl FilerClient {
-    /// Makes a file appear that was made of others. Its content may be the very list of chunks that one of them has. After `source_changed` one of them is
-    /// not what it was, and nothing was done. Other failures as for [`FilerClient::put`].
+    /// Publishes a file composed from the sources `of`. It may share the manifest of one of them.
+    ///
+    /// Fails with `source_changed`, without effect, if a source has changed. Other failures are as for
+    /// [`FilerClient::put`].
     pub async fn compose(
         &self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! How contents are kept at rest, and the keys that it takes.
+//! Encryption and chunking policies, and maintenance of encryption keys.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, Lock, WrappedKey};
@@ -8,92 +8,88 @@ use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};
 use super::{Caller, FilerClient};
 use crate::grpc::encryption as grpc;
 
-/// What is said of a directory.
+/// A directory's encryption policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncryptedDirectory {
-    /// Empty for the root, else with a slash at the end.
+    /// Ends in a slash. Empty for the root.
     pub path: String,
-    /// How contents are kept that come to it.
+    /// The mode for contents written to the directory.
     pub encryption: Encryption,
-    /// Since when, in ms since 1970.
+    /// When the policy was set, in ms since the Unix epoch.
     pub set_ms: u64,
 }
 
-/// A tree of which something is said.
+/// The encryption policies of one tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncryptedTree {
-    /// Whose it is.
     pub tenant: TenantId,
-    /// The name of that.
+    /// The tenant's name.
     pub name: String,
-    /// In the order of their paths.
+    /// Sorted by path.
     pub directories: Vec<EncryptedDirectory>,
 }
 
-/// How contents are kept in one tree.
+/// The encryption policy at a path, and all policies of its tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TreeEncryption {
-    /// What holds at the path that was asked for.
+    /// The effective mode at the requested path.
     pub encryption: Encryption,
-    /// The directory of which it is said; `None`: nothing is.
+    /// The directory on which that mode is set. `None` if no policy applies.
     pub said_of: Option<String>,
-    /// All that is said.
+    /// All policies in the tree.
     pub tree: EncryptedTree,
 }
 
-/// What is said of a directory.
+/// A directory's chunking policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkedDirectory {
-    /// Empty for the root, else with a slash at the end.
+    /// Ends in a slash. Empty for the root.
     pub path: String,
-    /// How files are cut that come to it.
+    /// The mode for files written to the directory.
     pub chunking: Chunking,
-    /// Since when, in ms since 1970.
+    /// When the policy was set, in ms since the Unix epoch.
     pub set_ms: u64,
 }
 
-/// How files are cut in one tree.
+/// The chunking policy at a path, and all policies of its tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TreeChunking {
-    /// What holds at the path that was asked for.
+    /// The effective mode at the requested path.
     pub chunking: Chunking,
-    /// The directory of which it is said; `None`: nothing is.
+    /// The directory on which that mode is set. `None` if no policy applies.
     pub said_of: Option<String>,
-    /// All that is said, in the order of the paths.
+    /// All policies in the tree, sorted by path.
     pub directories: Vec<ChunkedDirectory>,
 }
 
-/// How contents are kept in the cluster, and what keys there are.
+/// The cluster's encryption policies and the status of its secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterEncryption {
-    /// Trees of which something is said …
+    /// Trees that have policies.
     pub trees: Vec<EncryptedTree>,
-    /// … and whether there are more.
+    /// Whether `trees` is truncated.
     pub more: bool,
-    /// How many secrets open with which master key.
+    /// Number of secrets that each master key wraps.
     pub masters: Vec<(String, u64)>,
-    /// Secrets of tenants that are gone, with which others still read something.
+    /// Number of deleted tenants' secrets that importers still depend on.
     pub retired: u64,
 }
 
-/// A content that a tenant reads with the secret of one that is gone.
+/// A content that `tenant` decrypts with a deleted tenant's secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Borrowed {
-    /// Who reads it.
     pub tenant: TenantId,
-    /// The content.
     pub hash: ContentHash,
-    /// By which copy.
     pub copy: CopyId,
-    /// The secret that this was sealed with, once.
+    /// The secret that the copy was originally encrypted with.
     pub sealed_with: DomainKeyId,
-    /// What opens it now.
+    /// The keys that currently decrypt the copy.
     pub lock: Lock,
-    /// The tenant's own secret, where it has one.
+    /// The tenant's own secret, if it has one.
     pub own: Option<WrappedKey>,
 }
 
-/// A content's key, wrapped with the secret of the tenant that reads it.
+/// A content key, wrapped with the secret of a tenant that imported the content.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Reopened {
     /// As in [`Borrowed`].
@@ -102,65 +98,62 @@ pub struct Reopened {
     pub hash: ContentHash,
     /// As in [`Borrowed`].
     pub copy: CopyId,
-    /// With which secret it opened.
+    /// The old secret.
     pub from: DomainKeyId,
-    /// With which it opens now.
+    /// The new secret.
     pub by: DomainKeyId,
-    /// The content's key.
+    /// The content key, wrapped with the new secret.
     pub content_key: Vec<u8>,
 }
 
-/// Work on keys that is done.
+/// Results of key maintenance, for the filer to store.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct KeysDone {
-    /// First secrets of tenants.
+    /// Secrets created for tenants that had none.
     pub made: Vec<(TenantId, WrappedKey)>,
-    /// Contents that open with another secret.
+    /// Content keys wrapped with a different secret.
     pub reopened: Vec<Reopened>,
-    /// Secrets that open with another master key, each with the name of the one before.
+    /// Secrets rewrapped with another master key, each with the previous master key's name.
     pub rewrapped: Vec<(String, WrappedKey)>,
 }
 
-/// What is wanted of the keys.
+/// A query for key maintenance work.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum KeysWanted {
-    /// Nothing.
     #[default]
     Nothing,
-    /// A page of all secrets: empty, or where the one before ended.
+    /// A page of all secrets after this cursor, which is empty for the first page.
     All(Vec<u8>),
-    /// A page of contents as [`Borrowed`] says, the same way.
+    /// A page of [`Borrowed`] contents, with the same kind of cursor.
     Borrowed(Vec<u8>),
 }
 
-/// A page of what was wanted.
+/// The result of a `KeysWanted` query.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KeysFound {
-    /// Secrets.
     pub keys: Vec<WrappedKey>,
-    /// Contents.
     pub borrowed: Vec<Borrowed>,
-    /// Where the next page begins; `None` after the last.
+    /// Cursor for the next page. `None` after the last.
     pub next: Option<Vec<u8>>,
 }
 
 impl FilerClient {
-    /// How contents are kept that come to a path.
+    /// Returns the encryption policy for `path`.
     pub async fn encryption(&self, caller: Caller, path: String) -> Result<TreeEncryption, Failure> {
         self.once_more(path, |path| grpc::of_tree(&self.0.filer, caller, path)).await
     }
 
-    /// How files are cut that come to a path.
+    /// Returns the chunking policy for `path`.
     pub async fn chunking(&self, caller: Caller, path: String) -> Result<TreeChunking, Failure> {
         self.once_more(path, |path| grpc::chunking_of_tree(&self.0.filer, caller, path)).await
     }
 
-    /// How contents are kept in the cluster, for administrators.
+    /// Returns the cluster's encryption status. For administrators.
     pub async fn cluster_encryption(&self, caller: Caller) -> Result<ClusterEncryption, Failure> {
         self.once_more((), |()| grpc::of_cluster(&self.0.filer, caller)).await
     }
 
-    /// Brings what was done about keys, and asks for more. Done once more it changes nothing more.
+    /// Stores the results of key maintenance and requests more work. Idempotent.
     pub async fn keep_keys(&self, done: KeysDone, wanted: KeysWanted) -> Result<KeysFound, Failure> {
         let asked = (done, wanted);
         self.once_more(asked, |(done, wanted)| grpc::keep_keys(&self.0.filer, done, wanted)).await

@@ -1,4 +1,4 @@
-//! The filer's operations in domain types, each command acting once however often it is sent.
+//! The filer's operations in domain types. Each command applies at most once, however often it is retried.
 
 mod audit;
 mod backups;
@@ -56,13 +56,13 @@ pub use usage::{
     UsageReport,
 };
 
-/// How often and how fast an unanswered call is repeated.
+/// Retry policy for unanswered calls.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: 4,
     pause_first: Duration::from_millis(20),
     pause_max: Duration::from_millis(500),
 };
-/// The same for filers in other processes, of which one may be starting again: some eight seconds in all.
+/// Retry policy for remote filers, which may be restarting: about eight seconds in total.
 const PATIENT: RetryPolicy = RetryPolicy { attempts_max: 24, ..RETRY };
 
 /// A client of the filer. Cheap to clone.
@@ -78,18 +78,18 @@ struct Inner {
     stage_bytes_max: Arc<AtomicU32>,
 }
 
-/// After which failures a call that acts once, or only reads, is sent again as it was.
+/// Whether `failure` allows an idempotent or read-only call to be resent unchanged.
 fn unanswered(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::Unavailable | ErrorCode::DeadlineExceeded | ErrorCode::NotLeader)
 }
 
 impl FilerClient {
-    /// Over `filer`.
+    /// Creates a client that retries only briefly.
     pub fn new(filer: DynFiler, clock: SharedClock, random: SharedRandom) -> Self {
         Self::with_retry(filer, clock, random, RETRY)
     }
 
-    /// Over filers in other processes: waits out an election, or a restart.
+    /// Creates a client for remote filers, which retries long enough to outlast an election or a restart.
     pub fn patient(filer: DynFiler, clock: SharedClock, random: SharedRandom) -> Self {
         Self::with_retry(filer, clock, random, PATIENT)
     }
@@ -100,31 +100,32 @@ impl FilerClient {
         Self(Arc::new(Inner { filer, random, sessions, retry, stage_bytes_max }))
     }
 
-    /// A live ingest session. An upload takes one before its first append and uses it for all its commands: copies
-    /// must be committed under the session that they were appended in.
+    /// Returns a live ingest session. An upload takes one before its first append and uses it for all its
+    /// commands, because copies must be committed in the session in which they were appended.
     pub async fn session(&self) -> Result<Arc<Session>, Failure> {
         self.0.sessions.session().await
     }
 
-    /// Who is behind the token.
+    /// Returns the principal that the caller's token authenticates.
     pub async fn whoami(&self, caller: Caller) -> Result<Whoami, Failure> {
         self.once_more((), |()| grpc::whoami(&self.0.filer, caller, (None, false))).await
     }
 
-    /// The same for somebody who `wants` something that only administrators may: others are refused, and the audit log tells of it.
+    /// Like `whoami`, but requires an administrator. Other callers are denied, and the denial is audited as
+    /// `wants`.
     pub async fn administrator(&self, caller: Caller, wants: &str) -> Result<Whoami, Failure> {
         let wants = Some(wants.to_owned());
         self.once_more(wants, |wants| grpc::whoami(&self.0.filer, caller, (wants, false))).await
     }
 
-    /// The same for what users may, too, who manage their tenant.
+    /// Like `administrator`, but also accepts users who manage their tenant.
     pub async fn manager(&self, caller: Caller) -> Result<Whoami, Failure> {
         let wants = Some(String::new());
         self.once_more(wants, |wants| grpc::whoami(&self.0.filer, caller, (wants, true))).await
     }
 
-    /// Asks before bytes move: may it be, and is it perhaps done already? `known`: of the content what is known
-    /// (hash and size of the only chunk, no copy); `size`: bytes that will come.
+    /// Checks a put before any bytes are stored, and finishes it if it needs none. `known` holds the hash and
+    /// size of the only chunk, if known, without a copy. `size` is the length of the body, if known.
     pub async fn begin(
         &self,
         caller: Caller,
@@ -138,8 +139,11 @@ impl FilerClient {
         self.noting_expiry(ticket.session(), begun)
     }
 
-    /// Makes the file appear. After `copy_gone` its chunks must be stored again, and come under the same ticket; after
-    /// `session_expired` under one of another session. All other failures that may pass were repeated here.
+    /// Creates or replaces a file.
+    ///
+    /// After `copy_gone`, the caller must store the chunks again and retry with the same ticket. After
+    /// `session_expired`, it must do so with a ticket from another session. Other transient failures have
+    /// already been retried.
     pub async fn put(
         &self,
         caller: Caller,
@@ -150,13 +154,17 @@ impl FilerClient {
         grpc::put_done(self.commit(caller, ticket, grpc::put_op(put, content)).await?)
     }
 
-    /// Up to how many bytes a content may have that comes with its put, as the filer said last; 0: none may, or nothing was said yet.
+    /// Maximum size of a content that may be staged with its put, as last reported by the filer. 0 if staging
+    /// is disabled or the filer has not reported yet.
     pub fn stage_bytes_max(&self) -> u32 {
         self.0.stage_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Makes a file of one chunk appear whose bytes come with the command. After `copy_gone` the filer takes none now, and the tenant
-    /// does not own the content: nothing was done, and the put goes on under the same ticket. Other failures as for [`FilerClient::put`].
+    /// Puts a single-chunk file whose bytes are staged in the command.
+    ///
+    /// `copy_gone` means that staging is disabled and the tenant does not own the content. Nothing was done,
+    /// and the caller must continue the put with the same ticket. Other failures are as for
+    /// [`FilerClient::put`].
     pub async fn put_staged(
         &self,
         caller: Caller,
@@ -168,7 +176,7 @@ impl FilerClient {
         grpc::put_done(self.commit(caller, ticket, grpc::put_staged_op(put, chunk, staged)).await?)
     }
 
-    /// Adds references to an unpublished manifest. Failures as for [`FilerClient::put`].
+    /// Adds references to an unpublished manifest. Fails as [`FilerClient::put`] does.
     pub async fn add_references(
         &self,
         caller: Caller,
@@ -178,7 +186,7 @@ impl FilerClient {
         self.commit(caller, &session.ticket(), grpc::add_references_op(add)).await.map(drop)
     }
 
-    /// Gives an unpublished manifest up.
+    /// Abandons an unpublished manifest.
     pub async fn abandon_manifest(
         &self,
         caller: Caller,
@@ -188,7 +196,8 @@ impl FilerClient {
         self.commit(caller, &session.ticket(), grpc::abandon_op(manifest)).await.map(drop)
     }
 
-    /// Gives up what was stored for an upload that comes to nothing. Nothing that counts on it may be sent any more.
+    /// Discards the data stored for a failed upload. No command that references this data may be sent
+    /// afterwards.
     pub async fn discard(
         &self,
         caller: Caller,
@@ -198,23 +207,24 @@ impl FilerClient {
         self.commit(caller, &session.ticket(), grpc::discard_op(discard)).await.map(drop)
     }
 
-    /// Makes a directory.
+    /// Creates a directory.
     pub async fn make_directory(&self, caller: Caller, make: MakeDirectory) -> Result<Put, Failure> {
         grpc::put_done(self.commit_anywhere(caller, grpc::make_directory_op(make)).await?)
     }
 
-    /// Removes a file or a directory; one command, to be repeated while there is `more`.
+    /// Removes a file or directory with one command. Repeat the call while the result has `more` set.
     pub async fn delete(&self, caller: Caller, delete: Delete) -> Result<Deleted, Failure> {
         grpc::deleted(&self.commit_anywhere(caller, grpc::delete_op(delete)).await?)
     }
 
-    /// Gives a file or a directory another name, for every reader at once. Says whether something was there, and is gone.
+    /// Atomically renames a file or directory. Returns whether an entry at the destination was replaced.
     pub async fn rename(&self, caller: Caller, rename: Rename) -> Result<bool, Failure> {
         Ok(self.commit_anywhere(caller, grpc::rename_op(rename)).await?.replaced)
     }
 
-    /// Says that `copy` of a content was found corrupt or missing: nothing relies on it any more, and the next put of
-    /// the content brings a new one. Does nothing where the tenant has the content through another copy.
+    /// Reports that `copy` was found corrupt or missing. Writes stop deduplicating against it, so the next
+    /// put of the content stores a new copy. Has no effect if the tenant owns the content through another
+    /// copy.
     pub async fn report_damaged(
         &self,
         caller: Caller,
@@ -224,23 +234,23 @@ impl FilerClient {
         self.commit_anywhere(caller, grpc::report_damaged_op(hash, copy)).await.map(drop)
     }
 
-    /// An entry and where its chunks are, of one moment.
+    /// Returns an entry and the locations of its chunks, from one snapshot.
     pub async fn resolve(&self, caller: Caller, resolve: Resolve) -> Result<Resolved, Failure> {
         self.resolve_of(caller, "", resolve).await.map(|(resolved, _)| resolved)
     }
 
-    /// The same in the tree of the tenant that is named, if one is. Its id comes with it where that is not the caller's own.
+    /// Like `resolve`, but in the tree of `tenant` if that is not empty. Also returns that tenant's id if it
+    /// is not the caller's own.
     pub async fn resolve_of(
         &self,
         caller: Caller,
         tenant: &str,
         resolve: Resolve,
     ) -> Result<(Resolved, Option<TenantId>), Failure> {
-        // The usual case sends the path itself; only a repeated call needs another.
         self.once_more(resolve, |resolve| grpc::resolve(&self.0.filer, caller, tenant, resolve)).await
     }
 
-    /// Further chunks of a file: `count` of them from number `first_number`.
+    /// Returns `count` chunks of a file, starting with number `first_number`.
     pub async fn read_manifest(
         &self,
         caller: Caller,
@@ -252,8 +262,9 @@ impl FilerClient {
             .await
     }
 
-    /// Which of these contents the tenant owns, with a live copy that is kept as secret as `path` wants it. Without a path: as secret as any
-    /// of its directories does. Where bytes are `coming` that the quota has no room for, that is said now.
+    /// Reports which of these contents the tenant owns through a live copy that satisfies the path's
+    /// encryption policy. Without a path, the tree's strictest policy applies. Fails early if the `Coming`
+    /// bytes would exceed the quota.
     pub async fn find_own(
         &self,
         caller: Caller,
@@ -263,13 +274,13 @@ impl FilerClient {
         self.once_more((), |()| grpc::find_own(&self.0.filer, caller, hashes, place)).await
     }
 
-    /// One page of a directory.
+    /// Lists one page of a directory.
     pub async fn list(&self, caller: Caller, list: List) -> Result<Page, Failure> {
         self.once_more(list, |list| grpc::list(&self.0.filer, caller, list)).await
     }
 
-    /// Compares a page of a sealed volume's needles with the records; with `remove` has those deleted that nothing names. `from`: where
-    /// the last one ended. Repeatable.
+    /// Compares a page of a sealed volume's needles with the metadata, and deletes orphans if `remove` is
+    /// set. `from` is the previous page's cursor. Safe to repeat.
     pub async fn check_volume(
         &self,
         volume: VolumeId,
@@ -279,24 +290,25 @@ impl FilerClient {
         grpc::check_volume(&self.0.filer, volume, from, remove).await
     }
 
-    /// Tries whether the contents after `after` can be read.
+    /// Checks that the page of contents after `after` is readable.
     pub async fn check_contents(&self, after: Option<ContentHash>) -> Result<ContentsChecked, Failure> {
         grpc::check_contents(&self.0.filer, after).await
     }
 
-    /// How the filer is.
+    /// Returns the filer's status.
     pub async fn status(&self) -> Result<FilerStatus, Failure> {
         grpc::status(&self.0.filer).await
     }
 
-    /// Has the tenant, which is made where it is not there, know an administrator by `token`: at its making, or where `renew`
-    /// asks for one more. Gives whether it does. For filers only.
+    /// Creates `tenant` if needed, with the token as its administrator. For an existing tenant, the token is
+    /// added only if `renew` is set. Returns whether the token now belongs to an administrator. Only filers
+    /// may call this.
     pub async fn bootstrap(&self, tenant: &str, token_hash: [u8; 32], renew: bool) -> Result<bool, Failure> {
         self.once_more((), |()| grpc::bootstrap(&self.0.filer, tenant, token_hash, renew)).await
     }
 
-    /// Gives a filer that follows a vote, or takes one out of the group; with `dry_run` says what that would do. `name` is an id
-    /// or an address.
+    /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address.
+    /// With `dry_run`, only reports the effect.
     pub async fn change_filers(
         &self,
         name: &str,
@@ -306,7 +318,7 @@ impl FilerClient {
         grpc::change_filers(&self.0.filer, name, change, dry_run).await
     }
 
-    /// Commits under `ticket`, once.
+    /// Commits `op` under `ticket`, at most once.
     async fn commit(
         &self,
         caller: Caller,
@@ -318,19 +330,19 @@ impl FilerClient {
         self.noting_expiry(ticket.session(), committed)
     }
 
-    /// Sends a command, and remembers what may come with the next ones.
+    /// Sends a command and records the staging limit from the reply.
     async fn send(&self, command: v1::Command) -> Result<v1::Outcome, Failure> {
         let (outcome, stage_bytes_max) = grpc::commit(&self.0.filer, command).await?;
         self.0.stage_bytes_max.store(stage_bytes_max, Ordering::Relaxed);
         outcome
     }
 
-    /// Commits what relies on no copy, so under whatever session lives.
+    /// Commits a command that references no new copy, and can therefore use any live session.
     async fn commit_anywhere(&self, caller: Caller, op: v1::command::Op) -> Result<v1::Outcome, Failure> {
         let session = self.session().await?;
         let command = grpc::command(caller, &session.ticket(), op.clone());
-        // The first answer alone says surely that the command was not applied: after an unanswered try it may have
-        // been, and must not be sent under another name.
+        // Only a rejection of the first attempt proves that the command was not applied. After an unanswered
+        // attempt it may have been, so it must not be resent with another ticket.
         match self.send(command.clone()).await {
             Err(failure) if failure.code == ErrorCode::SessionExpired => {
                 self.0.sessions.retire(session.id());
@@ -353,7 +365,7 @@ impl FilerClient {
         result
     }
 
-    /// Sends `request`, and again as it is while no answer comes.
+    /// Sends `request`, and retries it unchanged while it goes unanswered.
     async fn once_more<Q, T, F>(&self, request: Q, send: impl Fn(Q) -> F) -> Result<T, Failure>
     where
         Q: Clone,
@@ -376,8 +388,8 @@ impl FilerClient {
             tokio::time::sleep(pause).await;
             match send(request.clone()).await {
                 Err(again) if unanswered(&again) => failure = again,
-                // It was refused now, but whether an unanswered try before was applied is not known: the filer
-                // keeps answers for a while only.
+                // This attempt was rejected, but an earlier unanswered one may have been applied: the filer
+                // keeps replies only for a limited time. Report the unknown outcome.
                 Err(again) if matches!(again.code, ErrorCode::SequencePassed | ErrorCode::SessionExpired) => {
                     return Err(failure);
                 }

@@ -7,99 +7,95 @@ use hay_common::ids::{EntryId, TenantId};
 use super::{Caller, FilerClient, Usage};
 use crate::grpc::namespaces as grpc;
 
-/// A shared namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Namespace {
-    /// Its id and name, and what it uses.
+    /// The id, name, usage and quota.
     pub usage: Usage,
-    /// When it was made, in ms since 1970.
+    /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
-    /// What members may do of whom nothing else is said.
+    /// The permission of members that were given no explicit one.
     pub default_permission: String,
-    /// What the caller's tenant is there, if anything. It is not named.
+    /// The membership of the caller's tenant, if any. Its `tenant` name is not filled in.
     pub own: Option<Member>,
-    /// Members, and tenants that are asked. Only of a namespace that was asked for by its name.
+    /// Members and invited tenants. Set only if the namespace was requested by name.
     pub members: Vec<Member>,
 }
 
-/// A member of a shared namespace, or a tenant that is asked to be one.
+/// A member of a shared namespace, or an invited tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
     /// `owner`, `editor` or `viewer`.
     pub permission: String,
-    /// Whether it is a member.
+    /// False if the tenant is only invited.
     pub has_joined: bool,
-    /// Since when, in ms since 1970.
+    /// In ms since the Unix epoch.
     pub since_ms: u64,
 }
 
-/// Which shared namespaces are asked for.
+/// A query for shared namespaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichNamespaces {
-    /// The one of this name, with its members.
+    /// The namespace with this name, including its members.
     Named(String),
-    /// A page of all that the caller may know of, in the order of their names.
+    /// A page of all namespaces visible to the caller, sorted by name.
     All {
-        /// What comes after this name; empty: from the first on.
+        /// The last name of the previous page. Empty for the first page.
         after: String,
-        /// At most so many.
+        /// Maximum page size.
         limit: u32,
     },
 }
 
-/// Who is to be a member.
+/// A tenant to add or invite.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewMember {
-    /// The name or id of a tenant.
+    /// Tenant name or id.
     pub tenant: String,
-    /// What it may do; `None`: what is said for all.
+    /// If `None`, the namespace's default.
     pub permission: Option<String>,
 }
 
-/// What is done with a shared namespace. `ids`: random, for what is made.
+/// An operation on a shared namespace. Each `ids` field is a random seed for the ids of new entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NamespaceDeed {
-    /// Makes it.
+    /// Creates the namespace.
     Create {
-        /// Its id. Random.
+        /// Randomly generated.
         id: TenantId,
-        /// The id of its root. Random.
+        /// Random id of the root directory.
         root: EntryId,
-        /// The tenant that owns it; `None`: the caller's.
+        /// The owning tenant. If `None`, the caller's tenant.
         owner: Option<String>,
-        /// The others.
+        /// Members other than the owner.
         members: Vec<NewMember>,
-        /// What members may do of whom nothing else is said.
+        /// The permission of members that were given no explicit one.
         default_permission: String,
-        /// See above.
         ids: u128,
-        /// Taken where its contents are to be encrypted as its owner's are, and there is no secret for that yet.
+        /// Used if the namespace inherits encryption from its owner and the secret for that does not exist
+        /// yet.
         key: Option<WrappedKey>,
     },
-    /// Ends it, with all that is in it.
+    /// Deletes the namespace and everything in it.
     Delete,
-    /// Has a tenant be a member, or asks it; a member may do something else from then on.
+    /// Adds or invites a tenant, or changes a member's permission.
     AddMember {
-        /// Who.
         member: NewMember,
-        /// See above.
         ids: u128,
     },
-    /// Has a tenant be a member no longer.
+    /// Removes a tenant from the namespace.
     RemoveMember(String),
-    /// The caller's tenant accepts.
+    /// The caller's tenant accepts its invitation.
     Join {
-        /// See above.
         ids: u128,
     },
-    /// The caller's tenant declines, or leaves.
+    /// The caller's tenant declines its invitation, or leaves.
     Leave,
 }
 
 impl FilerClient {
-    /// Shared namespaces, and whether there are more.
+    /// Returns the selected namespaces and whether more pages follow.
     pub async fn namespaces(
         &self,
         caller: Caller,
@@ -108,10 +104,10 @@ impl FilerClient {
         self.once_more(which, |which| grpc::namespaces(&self.0.filer, caller, which)).await
     }
 
-    /// The shared namespace behind a path in which its mount is, and the path there.
+    /// If `path` contains a mount, returns the shared namespace's id and the path within it.
     pub async fn mounted(&self, caller: Caller, path: &str) -> Result<Option<(TenantId, String)>, Failure> {
         match self.once_more((), |()| grpc::mounted(&self.0.filer, caller, path)).await {
-            // An older filer does not know the question, and no namespaces.
+            // An older filer rejects this query, and has no namespaces anyway.
             Err(unknown) if unknown.code == ErrorCode::InvalidArgument => Ok(None),
             found => found,
         }

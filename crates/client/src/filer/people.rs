@@ -10,73 +10,68 @@ use crate::grpc::people as grpc;
 /// A user or a group of a tenant, by name or id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NamedPrincipal {
-    /// A user.
     User(String),
-    /// A group.
     Group(String),
 }
 
-/// A change of who the users of a tenant are, and their groups.
+/// A change to a tenant's users or groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeopleChange {
-    /// Makes a user without keys, or an empty group.
+    /// Creates a user without keys, or an empty group.
     Create {
-        /// Its id. Random.
+        /// Randomly generated.
         id: PrincipalId,
-        /// What it is, and its name.
         named: NamedPrincipal,
-        /// Whether the user manages the tenant.
+        /// Whether the user is a manager of the tenant.
         is_manager: bool,
     },
-    /// Removes a user with all his keys, or a group.
+    /// Deletes a group, or a user and all the user's keys.
     Delete(NamedPrincipal),
-    /// Says whether a user manages the tenant.
+    /// Sets whether a user is a manager of the tenant.
     SetRole {
-        /// His name.
+        /// The user's name.
         user: String,
-        /// Whether he does.
         is_manager: bool,
     },
-    /// Puts somebody into the group of a name.
+    /// Adds a user or group to the named group.
     AddMember(String, NamedPrincipal),
-    /// Takes somebody out of the group of a name.
+    /// Removes a user or group from the named group.
     RemoveMember(String, NamedPrincipal),
-    /// Says what an issuer of tokens calls the user of a name.
+    /// Maps an OpenID Connect identity to the named user.
     AddIdentity(String, Identity),
-    /// Takes that back.
+    /// Removes an identity from the named user.
     RemoveIdentity(String, Identity),
 }
 
 /// A user or a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Person {
-    /// Its id. Never used again.
+    /// Never reused.
     pub id: PrincipalId,
-    /// What it is, and its name.
     pub named: NamedPrincipal,
-    /// Whether the user manages the tenant.
+    /// Whether the user is a manager of the tenant.
     pub is_manager: bool,
-    /// When it was made, in ms since 1970.
+    /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
-    /// What issuers of tokens call the user, and since when in ms; told only where he is asked for alone.
+    /// The user's OpenID Connect identities, each with its creation time in ms. Set only for
+    /// `WhichPeople::User`.
     pub identities: Vec<(Identity, u64)>,
 }
 
-/// Who is asked for.
+/// A query for a tenant's users or groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichPeople {
-    /// The users of the tenant.
     Users,
-    /// Its groups.
     Groups,
-    /// Who is in the group of this name itself.
+    /// The direct members of the named group.
     MembersOf(String),
-    /// The user of this name alone.
+    /// Only the named user.
     User(String),
 }
 
 impl FilerClient {
-    /// At most `limit` users or groups of a tenant, and where the next page begins. `after`: empty, or where the one before ended.
+    /// Returns up to `limit` users or groups of a tenant, and the next page's cursor. `after` is empty for
+    /// the first page.
     pub async fn people(
         &self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! What others may do in a tree.
+//! Granting, revoking and checking permissions in a tree.
 
 use hay_common::error::Failure;
 use hay_common::ids::{PrincipalId, TenantId};
@@ -6,80 +6,74 @@ use hay_common::ids::{PrincipalId, TenantId};
 use super::{Caller, FilerClient, Idempotency, NamedPrincipal};
 use crate::grpc::permissions as grpc;
 
-/// Whom something is granted to.
+/// The subject of a grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Grantee {
-    /// Whoever has a token.
+    /// Any authenticated caller.
     Everybody,
     /// All keys of a tenant.
     Tenant(String),
-    /// One key, user or group of a tenant, by its id: the principal behind it.
+    /// One key, user or group of a tenant, by its principal id.
     Key(String, PrincipalId),
     /// A user or a group of the tree's own tenant.
     Named(NamedPrincipal),
 }
 
-/// Lets somebody do something with what is at a path, or no longer.
+/// A request to grant or revoke a permission on a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
-    /// Where.
     pub path: String,
-    /// Whom.
     pub to: Grantee,
-    /// What.
     pub change: PermitChange,
-    /// Acts once for its key.
+    /// Makes retries with the same `Idempotency-Key` apply only once.
     pub idempotency: Option<Idempotency>,
 }
 
-/// What is granted, or no longer. Relations are `owner`, `editor` and `viewer`.
+/// A grant or revocation. Relations are `owner`, `editor` and `viewer`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PermitChange {
-    /// A relation, and the moment at which it ends, in ms since 1970.
+    /// Grants a relation, with an optional expiry in ms since the Unix epoch.
     Grant(String, Option<u64>),
-    /// A relation, or all.
+    /// Revokes one relation, or all if `None`.
     Revoke(Option<String>),
 }
 
-/// Something that is granted.
+/// An existing grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Granted {
-    /// On what is at this path; of a list of all: that was there when it was granted.
+    /// The entry's path. In a listing of the whole tree, its path at the time of the grant.
     pub path: String,
-    /// Which relation.
     pub relation: String,
-    /// To whom.
     pub to: Grantee,
-    /// Until when, in ms since 1970.
+    /// Expiry, in ms since the Unix epoch.
     pub expires_ms: Option<u64>,
-    /// Since when.
+    /// When the permission was granted.
     pub made_ms: u64,
-    /// By whom.
+    /// The principal that granted it.
     pub by: PrincipalId,
 }
 
-/// Which grants are asked for.
+/// A query for grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichGrants {
-    /// Those on what is at a path, and on the directories above it.
+    /// Grants on this path and its ancestors.
     At(String),
-    /// All of the tree, after the place at which the page before ended.
+    /// All grants in the tree, after this cursor.
     All(Vec<u8>),
 }
 
 impl FilerClient {
-    /// Grants or revokes.
     pub async fn permit(&self, caller: Caller, permit: Permit) -> Result<(), Failure> {
         self.commit_anywhere(caller, grpc::permit_op(permit)).await.map(drop)
     }
 
-    /// The id of a tenant, where the caller may see what is at a path of its tree. `not_found`, the same whether or not there is such a
-    /// tenant or path, where it may not.
+    /// Returns the id of `tenant` if the caller may view `path` in its tree. Otherwise fails with
+    /// `not_found`, whether or not the tenant and path exist.
     pub async fn open_tree(&self, caller: Caller, tenant: &str, path: &str) -> Result<TenantId, Failure> {
         self.once_more((), |()| grpc::open_tree(&self.0.filer, caller, tenant, path)).await
     }
 
-    /// Whether the caller, or whoever else is named, has a relation to what is at a path.
+    /// Checks whether the caller, or `other` if given, has `relation` on `path`.
     pub async fn check_permission(
         &self,
         caller: Caller,
@@ -90,7 +84,7 @@ impl FilerClient {
         self.once_more(other, |other| grpc::check(&self.0.filer, caller, (path, relation), other)).await
     }
 
-    /// What is granted, and where the next page begins.
+    /// Returns a page of grants and the next page's cursor.
     pub async fn grants(
         &self,
         caller: Caller,

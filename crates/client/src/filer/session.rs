@@ -1,10 +1,11 @@
-//! Ingest sessions: one to begin with, more where many uploads hold it, replaced long before they expire.
+//! A pool of ingest sessions. It starts with one, grows when many uploads share it, and replaces sessions
+//! long before they expire.
 //!
-//! The filer keeps a session until it expires, also after its client has ended, and has room for so many: a client
-//! opens no more than it uses.
+//! The filer keeps a limited number of sessions, each until it expires, even if its client has exited. A
+//! client therefore opens no more than it uses.
 //!
-//! A session stands behind the copies that were appended under it: a commit that names an expired one is refused,
-//! because a reconciler may by then have taken its needles for garbage.
+//! A session protects the copies that were appended in it. A commit that names an expired session is
+//! rejected, because the reconciler may by then have deleted its needles as orphans.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -23,12 +24,12 @@ use tokio::sync::Mutex;
 use crate::grpc::filer::open_sessions;
 use crate::limits::SESSIONS_PER_CLIENT;
 
-/// With more holders than this a session is shared no further while another can be had: the filer remembers the
-/// answers to [`SESSION_WINDOW`] commands of a session, and a command in flight must stay among them.
+/// The pool tries to open another session when one has more holders than this. The filer keeps the replies to
+/// a session's last [`SESSION_WINDOW`] commands, and a command in flight must stay within that window.
 const HOLDERS_MAX: usize = SESSION_WINDOW as usize / 8;
 
-/// One ingest session. Held for as long as an upload takes, which must end within half of a session's life: one that
-/// takes longer is refused at its end with `session_expired`.
+/// An ingest session, held for the duration of an upload. The upload must finish within half of a session's
+/// lifetime, or its commit may fail with `session_expired`.
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
@@ -40,21 +41,22 @@ impl Session {
         Self { id, used: AtomicU64::new(0) }
     }
 
-    /// Its name.
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// The next number. Taken right before a command is first sent: one that waited for long may be older than the answers that the
-    /// filer keeps.
+    /// Takes the next sequence number. Call this just before a command is first sent, because an old ticket
+    /// may fall out of the filer's reply window.
     pub fn ticket(self: &Arc<Self>) -> Ticket {
         Ticket { session: self.clone(), sequence: self.used.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 }
 
-/// A number in a session. Of all that is sent under one, one thing takes effect at most. So whoever was refused, and tries the same in
-/// another way, does it under the same number: a try that was never answered may still arrive, and finds the answer to its successor.
-/// Under another number it would act, and bring back what was replaced or removed since.
+/// A sequence number in a session. At most one command takes effect per ticket.
+///
+/// A caller that is rejected and retries the same operation in another form must reuse the ticket. An
+/// unanswered earlier attempt may still arrive, and then gets its successor's reply. With a different ticket
+/// it would be applied, and could resurrect a file that was since replaced or removed.
 #[derive(Debug, Clone)]
 pub struct Ticket {
     session: Arc<Session>,
@@ -62,7 +64,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Another number in the same session, for whoever heard `sequence_passed`: nothing takes effect under the old one any more.
+    /// Takes a new ticket in the same session. Use it after `sequence_passed`, when the old ticket can no
+    /// longer take effect.
     pub fn another(&self) -> Self {
         self.session.ticket()
     }
@@ -76,27 +79,27 @@ impl Ticket {
     }
 }
 
-/// The sessions that new work is given.
+/// The sessions that are handed to new uploads and commands.
 pub(crate) struct SessionPool {
     filer: DynFiler,
     clock: SharedClock,
     random: SharedRandom,
     grant: ArcSwap<Grant>,
-    /// How an opening is tried again.
+    /// Retry policy for opening a session.
     retry: RetryPolicy,
-    /// Held while a new grant is fetched: one call for all who wait. In it the last failure and when it came, by the
-    /// monotonic clock: those who waited meanwhile share it.
+    /// Held while a session is being opened, so that all waiters share one call. Stores the last failure and
+    /// its monotonic time, so that callers who were already waiting share that too.
     granting: Mutex<Option<(Duration, Failure)>>,
-    /// What the filer says of contents that come with commands.
+    /// The staging limit last reported by the filer.
     stage_bytes_max: Arc<AtomicU32>,
 }
 
 #[derive(Default)]
 struct Grant {
     sessions: Vec<Arc<Session>>,
-    /// By the monotonic clock: past this they are replaced, while those who hold one still finish under it.
+    /// Monotonic time after which the sessions are replaced. Current holders finish with the old ones.
     renew_at: Duration,
-    /// Past this none may be given out.
+    /// Monotonic time after which the sessions must not be handed out.
     expires_at: Duration,
 }
 
@@ -112,10 +115,11 @@ impl SessionPool {
         Self { filer, clock, random, retry, grant, granting, stage_bytes_max }
     }
 
-    /// A session with at least half of its life before it; with less only while the filer grants no new one.
+    /// Returns a session with at least half of its lifetime left, or an older one if the filer grants no new
+    /// session.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
         if let Some(session) = self.pick(|grant| grant.renew_at) {
-            // The one in the grant is no holder; the others are uploads, this one among them.
+            // The grant's own reference is not a holder. The others are uploads, including this one.
             if Arc::strong_count(&session) > HOLDERS_MAX + 1 {
                 self.grow().await;
             }
@@ -141,8 +145,8 @@ impl SessionPool {
         }
     }
 
-    /// The filer does not know `session`: so neither those that were granted with it. None of them is given out
-    /// any more.
+    /// Discards the grant that contains `session`, which the filer no longer knows. The grant's other
+    /// sessions are assumed to be gone too.
     pub(crate) fn retire(&self, session: SessionId) {
         self.grant.rcu(|grant| {
             let granted = grant.sessions.iter().any(|known| known.id == session);
@@ -150,7 +154,7 @@ impl SessionPool {
         });
     }
 
-    /// The one with the fewest holders.
+    /// Returns the session with the fewest holders, unless the time given by `until` has passed.
     fn pick(&self, until: impl Fn(&Grant) -> Duration) -> Option<Arc<Session>> {
         let grant = self.grant.load();
         if self.clock.monotonic() >= until(&grant) {
@@ -165,7 +169,7 @@ impl SessionPool {
         Ok(())
     }
 
-    /// One session more for those who come next, unless there are enough, or one is being opened already.
+    /// Opens one more session for later callers, unless the pool is full or one is already being opened.
     async fn grow(&self) {
         let Ok(granting) = self.granting.try_lock() else { return };
         let before = self.grant.load_full();
@@ -175,13 +179,13 @@ impl SessionPool {
         match self.open().await {
             Ok(opened) => {
                 let sessions = before.sessions.iter().chain(&opened.sessions).cloned().collect();
-                // They are replaced together, so with the oldest.
+                // The sessions are replaced together, when the oldest is due.
                 let grown = Grant {
                     sessions,
                     renew_at: before.renew_at.min(opened.renew_at),
                     expires_at: before.expires_at.min(opened.expires_at),
                 };
-                // Not if they were retired meanwhile: the next who comes opens anew.
+                // If the grant was retired in the meantime, leave it. The next caller opens a new session.
                 self.grant.compare_and_swap(&before, Arc::new(grown));
             }
             Err(failure) => tracing::debug!(code = %failure.code, "no further ingest session"),
@@ -189,7 +193,8 @@ impl SessionPool {
         drop(granting);
     }
 
-    /// Asked for again under the same id it is the same session.
+    /// Opens session `id` and returns its lifetime in ms. Retrying is safe, because the same id yields the
+    /// same session.
     async fn granted(&self, id: SessionId) -> Result<u64, Failure> {
         let mut attempt = 0;
         loop {
@@ -209,7 +214,7 @@ impl SessionPool {
 
     async fn open(&self) -> Result<Grant, Failure> {
         let id = SessionId::from_random(self.random.u128());
-        // Taken before the call: the life that is counted from here ends before the real one.
+        // Read before the call, so that the computed lifetime ends before the real one.
         let now = self.clock.monotonic();
         let ttl = Duration::from_millis(self.granted(id).await?);
         let sessions = vec![Arc::new(Session::new(id))];

@@ -1,4 +1,4 @@
-//! What tenants share with each other by references.
+//! Shares, imports and links between tenants.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ImportId, ShareId, TenantId};
@@ -6,102 +6,94 @@ use hay_common::ids::{ImportId, ShareId, TenantId};
 use super::{Caller, FilerClient, Idempotency, NewIds};
 use crate::grpc::shares as grpc;
 
-/// Lets other tenants import something.
+/// A request to create a share, which other tenants can import.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewShare {
-    /// Its id. Random.
+    /// Randomly generated.
     pub id: ShareId,
-    /// A file, or with a slash at its end a directory.
+    /// A file, or a directory if it ends in a slash.
     pub path: String,
-    /// SHA-256 of the reference.
+    /// SHA-256 of the share reference.
     pub reference_hash: [u8; 32],
-    /// From then on nobody imports it, in ms since 1970.
+    /// When the share stops accepting imports, in ms since the Unix epoch.
     pub expires_ms: Option<u64>,
-    /// Names or ids of tenants; none: whoever has the reference.
+    /// Names or ids of tenants that may import. If empty, any tenant with the reference may.
     pub allowed_tenants: Vec<String>,
-    /// How often it may be imported.
     pub max_imports: Option<u64>,
-    /// What a slow hash makes of its password.
+    /// A slow hash of the password, if there is one.
     pub password_hash: Option<[u8; 32]>,
-    /// Whether what was imported stays when the share is revoked.
+    /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
 }
 
-/// Imports what another tenant shares.
+/// A request to import another tenant's share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewImport {
-    /// Its id. Random.
+    /// Randomly generated.
     pub id: ImportId,
-    /// SHA-256 of the reference.
+    /// SHA-256 of the share reference.
     pub reference_hash: [u8; 32],
     /// As in [`NewShare::password_hash`].
     pub password_hash: Option<[u8; 32]>,
-    /// Where it is to stand. A slash at its end changes nothing.
+    /// Destination path. A trailing slash is ignored.
     pub target: String,
 }
 
-/// Makes an entry that leads into the tree of another tenant.
+/// A request to create a link into another tenant's tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewLink {
-    /// Into whose tree it leads.
+    /// The tenant whose tree the link points into.
     pub source_tree: TenantId,
-    /// To what there. A directory may be named without its slash.
+    /// The path in that tree. A directory's trailing slash is optional.
     pub source: String,
-    /// Where it is to stand.
+    /// Path of the link itself.
     pub target: String,
-    /// owner, editor or viewer: what the tenant that gets it may do with the source, at least.
+    /// `owner`, `editor` or `viewer`: the minimum relation that the link's tenant must have on the source.
     pub relation: String,
-    /// Ids of what may be made.
     pub ids: NewIds,
 }
 
-/// What has come by an import so far.
+/// The progress of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Imported {
-    /// Which import.
     pub id: ImportId,
-    /// Files.
     pub files: u64,
-    /// Directories, without those above the target.
+    /// Excludes the destination's parent directories.
     pub directories: u64,
     /// The sum of the files' sizes.
     pub bytes: u64,
-    /// Files that were not the owner's to give, or in whose place something stood.
+    /// Files skipped because the owner may not share them or their destination was occupied.
     pub left_out: u64,
-    /// Whether a directory is shared.
+    /// Whether the share is a directory.
     pub is_directory: bool,
-    /// Whether [`FilerClient::go_on_importing`] has to bring more.
+    /// Whether the import must be continued with [`FilerClient::go_on_importing`].
     pub more: bool,
 }
 
 /// A share as its owner sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Share {
-    /// Its id.
     pub id: ShareId,
-    /// What is shared.
     pub path: String,
-    /// When it was made, in ms since 1970.
+    /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
-    /// From then on nobody imports it.
+    /// When the share stops accepting imports.
     pub expires_ms: Option<u64>,
-    /// As they were named; none: whoever has the reference.
+    /// As given at creation. If empty, any tenant with the reference may import.
     pub allowed_tenants: Vec<String>,
-    /// How often it may be imported.
     pub max_imports: Option<u64>,
-    /// How often it was.
+    /// Number of imports so far.
     pub imports: u64,
-    /// Whether it takes a password.
     pub has_password: bool,
-    /// Whether what was imported stays when it is revoked.
+    /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
-    /// Whether it takes no more imports after too many wrong passwords.
+    /// Whether imports are disabled after too many wrong passwords.
     pub locked: bool,
 }
 
 impl FilerClient {
-    /// Lets other tenants import something. Gives the id of the share: another than the one that is wanted where the same request had made
-    /// it before, under its `Idempotency-Key`.
+    /// Creates a share and returns its id. A retry with the same `Idempotency-Key` returns the original id,
+    /// not the requested one.
     pub async fn create_share(
         &self,
         caller: Caller,
@@ -112,7 +104,7 @@ impl FilerClient {
         Ok(ShareId::from_slice(&outcome.made))
     }
 
-    /// Ends a share of the caller's tenant.
+    /// Revokes a share of the caller's tenant.
     pub async fn revoke_share(
         &self,
         caller: Caller,
@@ -122,7 +114,7 @@ impl FilerClient {
         self.commit_anywhere(caller, grpc::revoke_op(share, once)).await.map(drop)
     }
 
-    /// Begins an import, or does all of it where that is little.
+    /// Starts an import. A small import completes in this call.
     pub async fn import_shared(
         &self,
         caller: Caller,
@@ -132,7 +124,8 @@ impl FilerClient {
         grpc::imported(self.commit_anywhere(caller, grpc::import_op(import, once)).await?)
     }
 
-    /// Makes a link, and lets the tenant that gets it see what it leads to, where it could not yet and the caller may say so.
+    /// Creates a link. If the link's tenant lacks access to the source and the caller may grant it, also
+    /// grants it.
     pub async fn create_link(
         &self,
         caller: Caller,
@@ -142,17 +135,18 @@ impl FilerClient {
         self.commit_anywhere(caller, grpc::link_op(link, once)).await.map(drop)
     }
 
-    /// The tree and the path at which something is to be stored whose path has a link in it: whoever may not know is told `not_found`.
+    /// Resolves a path that contains a link to the tree and path where a write should go. Returns `not_found`
+    /// if the caller may not see the target.
     pub async fn follow_link(&self, caller: Caller, path: &str) -> Result<(TenantId, String), Failure> {
         self.once_more((), |()| grpc::follow(&self.0.filer, caller, path)).await
     }
 
-    /// Brings more of an import.
+    /// Imports the next batch of an unfinished import.
     pub async fn go_on_importing(&self, caller: Caller, import: ImportId) -> Result<Imported, Failure> {
         grpc::imported(self.commit_anywhere(caller, grpc::go_on_op(import)).await?)
     }
 
-    /// At most `limit` shares of the caller's tenant after the one of id `after`, and whether there are more.
+    /// Returns up to `limit` shares of the caller's tenant after the id `after`, and whether more follow.
     pub async fn shares(
         &self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! Who there is: tenants and their keys, for administrators.
+//! Administration of tenants and their keys.
 
 use hay_common::charging::Charging;
 use hay_common::chunking::Chunking;
@@ -9,183 +9,161 @@ use hay_common::ids::{EntryId, KeyId, PrincipalId, TenantId};
 use super::{Caller, FilerClient, Idempotency, NamespaceDeed, PeopleChange, Quota, Usage};
 use crate::grpc::tenants as grpc;
 
-/// A tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenant {
-    /// Its id and name, and what it uses.
+    /// The id, name, usage and quota.
     pub usage: Usage,
-    /// When it was made, in ms since 1970.
+    /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
-    /// When it was deleted, where it was: what it had is still being removed.
+    /// When the tenant was deleted. Set while its data is still being removed.
     pub deleted_ms: Option<u64>,
-    /// Since when it is suspended, where it is.
+    /// When the tenant was suspended, if it is.
     pub suspended_ms: Option<u64>,
 }
 
-/// Which tenants are asked for.
+/// A query for tenants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichTenants {
-    /// The caller's own. Everybody may ask for that.
+    /// The caller's tenant. Any caller may request this.
     Own,
-    /// The one of this name.
+    /// The tenant with this name.
     Named(String),
-    /// A page of all, in the order of their names.
+    /// A page of all tenants, sorted by name.
     All {
-        /// What comes after this name; empty: from the first on.
+        /// The last name of the previous page. Empty for the first page.
         after: String,
-        /// At most so many.
+        /// Maximum page size.
         limit: u32,
     },
-    /// Deleted ones of which something is left.
+    /// Deleted tenants whose data is still being removed.
     Deleted,
 }
 
 /// A named bearer token of a tenant, without the token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
-    /// Its name.
     pub name: String,
-    /// The principal behind it.
     pub principal: PrincipalId,
-    /// Whether it administers the cluster.
+    /// Whether the key has cluster administrator rights.
     pub administrator: bool,
-    /// Whether it may only read.
     pub read_only: bool,
-    /// When it was made, in ms since 1970.
+    /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
-    /// The name of the user whose it is; `None`: it is the tenant's own.
+    /// Name of the user who owns the key. `None` for a tenant's own key.
     pub user: Option<String>,
-    /// The access key id of its secret; `None`: that is from before there were any.
+    /// Id of the key's secret. `None` for keys that predate access key ids.
     pub access_key: Option<KeyId>,
-    /// It opens nothing from this moment on, in ms since 1970.
+    /// When the key expires, in ms since the Unix epoch.
     pub expires_ms: Option<u64>,
-    /// Secrets that were replaced and may still be good: their access key ids, and until when.
+    /// Previous secrets that may still be valid, as access key id and expiry.
     pub replaced: Vec<(Option<KeyId>, u64)>,
 }
 
-/// A new secret of a key.
+/// A new secret for a key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewSecret {
-    /// Its access key id. Random.
+    /// Random access key id.
     pub id: KeyId,
-    /// SHA-256 of it.
+    /// SHA-256 of the secret.
     pub token_hash: [u8; 32],
-    /// Itself, sealed.
+    /// The encrypted secret.
     pub sealed: Vec<u8>,
 }
 
-/// A change of who there is.
+/// An administrative change.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Makes a tenant with an empty tree.
+    /// Creates a tenant with an empty tree.
     CreateTenant {
-        /// Its name.
         name: String,
-        /// Its id. Random.
+        /// Randomly generated.
         tenant: TenantId,
-        /// The id of its root. Random.
+        /// Random id of the root directory.
         root: EntryId,
     },
-    /// Ends a tenant, with all that it has.
+    /// Deletes a tenant and all its data.
     DeleteTenant(TenantId),
-    /// Closes a tenant: until it is resumed its keys open nothing, and nobody has what it lets others have.
+    /// Suspends a tenant. Until it is resumed, its keys are rejected and the files that it shares are hidden.
     SuspendTenant(TenantId),
-    /// Opens it again.
+    /// Lifts a tenant's suspension.
     ResumeTenant(TenantId),
-    /// Gives a tenant another name.
+    /// Renames a tenant.
     RenameTenant {
-        /// Which.
         tenant: TenantId,
-        /// The name.
         name: String,
     },
-    /// Makes a bearer token known.
+    /// Registers a bearer token as a new key.
     CreateKey {
-        /// Of which tenant.
         tenant: TenantId,
-        /// Its name.
         name: String,
-        /// The name of the user whose it is; `None`: it is the tenant's own.
+        /// Name of the user who owns the key. `None` for a tenant's own key.
         user: Option<String>,
-        /// The id of the principal behind it. Random. The user is that himself where there is one.
+        /// Random id of the key's principal. For a user's key, the user is the principal instead.
         principal: PrincipalId,
-        /// Its secret.
         secret: NewSecret,
-        /// Whether it may only read.
         read_only: bool,
-        /// It opens nothing from this moment on, in ms since 1970.
+        /// When the key expires, in ms since the Unix epoch.
         expires_ms: Option<u64>,
     },
-    /// Gives a key another secret.
+    /// Gives a key a new secret.
     RotateKey {
-        /// Of which tenant.
         tenant: TenantId,
-        /// Its name.
         name: String,
-        /// The secret.
         secret: NewSecret,
-        /// So long the one that it had is still good, in ms.
+        /// How long the previous secret stays valid.
         overlap_ms: u64,
     },
-    /// Says what a tenant may use.
+    /// Replaces a tenant's quota.
     SetQuota {
-        /// Which.
         tenant: TenantId,
-        /// How much.
         quota: Quota,
     },
-    /// Says how tenants are charged.
+    /// Sets the charging mode.
     SetCharging(Charging),
-    /// Says how contents are kept that come to a directory from then on.
+    /// Sets the encryption policy for contents written to a directory from now on.
     SetEncryption {
-        /// The tenant or the shared namespace in whose tree it is.
+        /// The tenant or shared namespace that owns the tree.
         tenant: TenantId,
-        /// Empty for the whole tree, else with a slash at the end.
+        /// Ends in a slash. Empty for the whole tree.
         path: String,
-        /// `None`: as in the directory above.
+        /// If `None`, inherited from the parent directory.
         encryption: Option<Encryption>,
-        /// Taken where the tenant, or the cluster, has no secret yet.
+        /// Used if the tenant or cluster has no secret yet.
         key: Option<WrappedKey>,
     },
-    /// Says how files are cut that come to a directory from then on.
+    /// Sets the chunking policy for files written to a directory from now on.
     SetChunking {
-        /// The tenant or the shared namespace in whose tree it is.
+        /// The tenant or shared namespace that owns the tree.
         tenant: TenantId,
-        /// Empty for the whole tree, else with a slash at the end.
+        /// Ends in a slash. Empty for the whole tree.
         path: String,
-        /// `None`: as in the directory above.
+        /// If `None`, inherited from the parent directory.
         chunking: Option<Chunking>,
     },
-    /// Forgets a bearer token.
+    /// Revokes a key.
     RevokeKey {
-        /// Of which tenant.
         tenant: TenantId,
-        /// Its name.
         name: String,
     },
-    /// Makes or changes a shared namespace.
+    /// Creates or changes a shared namespace.
     Namespace {
-        /// Its name.
         name: String,
-        /// What is done.
         deed: NamespaceDeed,
     },
     /// Changes the users and groups of a tenant.
     People {
-        /// Of which.
         tenant: TenantId,
-        /// What is changed.
         change: PeopleChange,
     },
 }
 
 impl FilerClient {
-    /// Tenants, and whether there are more.
+    /// Returns the selected tenants and whether more pages follow.
     pub async fn tenants(&self, caller: Caller, which: WhichTenants) -> Result<(Vec<Tenant>, bool), Failure> {
         self.once_more(which, |which| grpc::tenants(&self.0.filer, caller, which)).await
     }
 
-    /// At most `limit` keys of a tenant after the name `after`, and whether there are more.
+    /// Returns up to `limit` keys of a tenant after the name `after`, and whether more follow.
     pub async fn tenant_keys(
         &self,
         caller: Caller,
@@ -196,8 +174,8 @@ impl FilerClient {
         self.once_more(after, |after| grpc::keys(&self.0.filer, caller, tenant, after, limit)).await
     }
 
-    /// Changes who there is. Gives the id of the tenant that was made or changed, or of the user, the group or the key's secret that was made: another
-    /// than the change says where the same request had done it before, under its `Idempotency-Key`.
+    /// Applies an administrative change. Returns the id of the affected tenant, or of the new user, group or
+    /// key secret. A retry with the same `Idempotency-Key` returns the original id, not the one in `change`.
     pub async fn administer(
         &self,
         caller: Caller,

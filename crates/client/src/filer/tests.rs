@@ -174,7 +174,7 @@ async fn what_relies_on_copies_says_that_its_session_is_over() {
     let failure = client.begin(TOKEN, &session.ticket(), &put_file("a"), None, None).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::SessionExpired);
     assert!(filer.applied.lock().is_empty());
-    // Those that were granted with the dead one are given out no more.
+    // Sessions from the same grant as the expired one are no longer handed out.
     let session = client.session().await.unwrap();
     client.put(TOKEN, &session.ticket(), put_file("b"), Content::Empty).await.unwrap();
 }
@@ -236,7 +236,7 @@ async fn what_may_come_with_a_put_is_told_with_the_session_and_with_every_answer
         codec: hay_common::model::Codec::PLAIN,
         data: hay_common::staged::StagedData::new("abc".into()),
     };
-    // However often it is sent, it acts once.
+    // The command applies once, however often it is sent.
     fates(&filer, &[Fate::AnswerLost]);
     client.put_staged(TOKEN, &session.ticket(), put_file("a"), chunk, staged()).await.unwrap();
     assert_eq!(*filer.applied.lock(), ["a"]);

@@ -1,4 +1,4 @@
-//! What the filer is asked and answers, in domain types.
+//! Requests to the filer and its replies, as domain types.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{SealWith, WrappedKey};
@@ -9,516 +9,479 @@ use hay_common::staged::StagedData;
 
 use crate::members::GroupMember;
 
-/// Who asks, and in whose tree.
+/// Identifies the caller and the tree that a request addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Caller {
-    /// SHA-256 of the bearer token: how the filer knows principals.
+    /// SHA-256 of the bearer token, by which the filer identifies principals.
     pub token_hash: [u8; 32],
-    /// Instead of the tree of the token's own tenant; for administrators.
+    /// The tenant whose tree is addressed, if not the token's own. Set for administrators and grantees.
     pub tree: Option<TenantId>,
 }
 
 impl std::fmt::Debug for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Without the token's hash.
+        // Omit the token's hash.
         f.debug_struct("Caller").field("tree", &self.tree).finish_non_exhaustive()
     }
 }
 
-/// Who is behind a token.
+/// The identity that a token authenticates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Whoami {
-    /// The principal.
     pub principal: Principal,
-    /// Its tenant's name.
     pub tenant_name: String,
-    /// The name of the user whose token it is; `None`: it is the tenant's own.
+    /// Name of the user who owns the token. `None` for a tenant's own key.
     pub user: Option<String>,
-    /// Whether he manages the tenant.
+    /// Whether the user is a manager of the tenant.
     pub is_manager: bool,
 }
 
 /// `If-Match` and `If-None-Match`, parsed. The default is no condition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Condition {
-    /// The entry must exist with one of these.
+    /// The entry must exist with one of these hashes.
     pub if_match: Vec<ContentHash>,
     /// The entry must exist, with whatever content.
     pub if_match_any: bool,
-    /// The entry must not exist with one of these.
+    /// The entry must not have any of these hashes.
     pub if_none_match: Vec<ContentHash>,
     /// The entry must not exist.
     pub if_none_match_any: bool,
 }
 
-/// What a writer says of a file.
+/// A file's client-supplied metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attributes {
-    /// `Content-Type`.
     pub content_type: Option<String>,
-    /// Lower-case names, sorted, unique.
+    /// Names are lower-case, sorted and unique.
     pub user_metadata: Vec<(String, String)>,
 }
 
-/// Ids for what a command may make. Drawn by the caller: a decision of the filer draws nothing.
+/// Ids for the entries that a command may create. The caller generates them, so that commands are
+/// deterministic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewIds {
-    /// Of the entry itself.
+    /// Id of the entry itself.
     pub entry: EntryId,
-    /// What the ids of missing parent directories are derived from.
+    /// Seed for the ids of missing parent directories.
     pub directories: u128,
 }
 
 impl NewIds {
-    /// New ones.
+    /// Generates random ids.
     pub fn draw(random: &dyn Random) -> Self {
         Self { entry: EntryId::from_random(random.u128()), directories: random.u128() }
     }
 }
 
-/// An `Idempotency-Key` and what it was used for.
+/// An `Idempotency-Key` and the request that it was used for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Idempotency {
-    /// As the client gave it.
+    /// As sent by the client.
     pub key: String,
-    /// SHA-256 of what makes the request what it is.
+    /// SHA-256 of the fields that identify the request.
     pub fingerprint: [u8; 32],
 }
 
 impl Idempotency {
-    /// Of a request of which not everything is known yet: only to ask whether its key was used.
+    /// A key without a fingerprint, for a request that is not fully known yet. It can only check whether the
+    /// key was used.
     pub fn open(key: &str) -> Self {
         Self { key: key.to_owned(), fingerprint: [0; 32] }
     }
 }
 
-/// A put but for its content.
+/// A put without its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutFile {
-    /// Inside the tenant's tree, no slash in front.
+    /// Relative to the tenant's root, without a leading slash.
     pub path: String,
-    /// What must hold at the path.
     pub condition: Condition,
-    /// What is kept beside the bytes.
     pub attributes: Attributes,
-    /// Ids of what may be made.
     pub ids: NewIds,
-    /// Acts once for its key.
+    /// Makes retries with the same `Idempotency-Key` apply only once.
     pub idempotency: Option<Idempotency>,
 }
 
 /// A chunk that a command refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChunkRef {
-    /// The chunk.
     pub chunk: Chunk,
-    /// The copy that was appended for it in the command's session; `None` where the tenant owns the content already.
+    /// The copy that was appended in the command's session. `None` if the tenant already owns the content.
     pub new_copy: Option<Copy>,
 }
 
-/// The data of a put's only chunk, which come with it.
+/// The data of a put's only chunk, sent with the command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StagedCopy {
-    /// The id of the copy that they become.
+    /// Id of the new copy.
     pub copy: CopyId,
-    /// How they are coded.
     pub codec: Codec,
-    /// What a needle would hold.
+    /// The encoded bytes, as a needle would store them.
     pub data: StagedData,
 }
 
 /// A manifest whose references have been added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ManifestRef {
-    /// Which.
     pub id: ManifestId,
     /// The hash of its root node.
     pub root_hash: ContentHash,
-    /// Its chunks.
     pub chunk_count: u32,
-    /// Bytes of the file.
+    /// File size in bytes.
     pub size: u64,
 }
 
-/// What a file holds.
+/// A file's content: nothing, one chunk, or a manifest of several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {
-    /// No byte.
     Empty,
-    /// One chunk.
     Chunk(ChunkRef),
-    /// Several.
     Manifest(ManifestRef),
 }
 
-/// The answer to a begun put.
+/// The result of `FilerClient::begin`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Begun {
-    /// It is done: the tenant owns the content in the clear, or it was done before under the same `Idempotency-Key`.
+    /// The put is committed: the tenant owns the content unencrypted, or the put already succeeded under the
+    /// same `Idempotency-Key`.
     Finished(Put),
-    /// The bytes may come.
+    /// The gateway may proceed with the put.
     Proceed {
-        /// Whose tree it is.
+        /// The tenant that owns the tree.
         tenant: TenantId,
-        /// What they are to be sealed with before they leave the gateway.
+        /// How the gateway must encrypt the bytes before sending them.
         seal: Option<SealWith>,
-        /// Up to how many bytes, as they are stored, may come with the put; 0: none.
+        /// Maximum stored size of a content that may be staged with the put. 0 if staging is disabled.
         stage_bytes_max: u32,
-        /// How their file is to be cut. Only where no content was known.
+        /// The file's chunking mode. Meaningful only if the request named no content.
         chunking: Chunking,
-        /// Some request was answered under an `Idempotency-Key` that came [without a fingerprint](Idempotency::open): this may be the same.
+        /// The `Idempotency-Key` was sent [without a fingerprint](Idempotency::open) and has already been
+        /// answered, so this may be a retry.
         was_asked: bool,
-        /// The tenant owns the content in a copy that takes this secret. The put needs no bytes where it opens, and must fail where it does not.
+        /// The tenant owns the content in a copy encrypted with this secret. If the gateway can unwrap the
+        /// secret, the put needs no bytes. Otherwise it must fail.
         opener: Option<WrappedKey>,
     },
 }
 
-/// What a tenant has of some contents.
+/// Which of the requested contents a tenant owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owned {
-    /// For each whether it has it.
+    /// One flag per requested content.
     pub owned: Vec<bool>,
-    /// What the others are to be sealed with.
+    /// How the contents that are not owned must be encrypted.
     pub seal: Option<SealWith>,
-    /// The secrets that open what it has. Only said where bytes are [coming](Coming).
+    /// The secrets needed to read the owned contents. Set only if the request included [`Coming`].
     pub openers: Vec<WrappedKey>,
 }
 
-/// A put or a mkdir that is done.
+/// The result of a put or mkdir.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
-    /// The entry as it stands.
+    /// The entry after the command.
     pub entry: EntryInfo,
-    /// Whether nothing was there before.
+    /// Whether the path was new.
     pub created: bool,
 }
 
-/// Chunks of an unpublished manifest.
+/// Chunks to add to an unpublished manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddReferences {
-    /// Which manifest; made by its first references.
+    /// The first addition creates the manifest.
     pub manifest: ManifestId,
-    /// The number of the first chunk in the file.
+    /// Chunk number of the first chunk in `chunks`.
     pub first_number: u32,
-    /// Where it begins in the file, in bytes.
+    /// File offset of that chunk, in bytes.
     pub first_offset: u64,
-    /// At most [`hay_common::limits::REFS_PER_ROW_MAX`], in the order of the file.
+    /// At most [`hay_common::limits::REFS_PER_ROW_MAX`], in file order.
     pub chunks: Vec<ChunkRef>,
 }
 
-/// What was stored for an upload that comes to nothing.
+/// The data stored for a failed upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Discard {
-    /// The list that it had already …
+    /// The upload's manifest, if it has one.
     pub manifest: Option<ManifestId>,
-    /// … and the bytes that were stored for it.
+    /// Bytes stored for that manifest.
     pub stored_bytes: u64,
-    /// What was stored besides, and is in no list.
+    /// Stored chunks that are in no manifest.
     pub chunks: Vec<ChunkRef>,
 }
 
-/// Bytes that are about to be stored.
+/// Bytes that are about to be stored, for an early quota check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Coming {
-    /// As they will count against the quota.
+    /// Size that will count against the quota.
     pub bytes: u64,
-    /// Whether they may be all of the file, and so take the place of the one that is there.
+    /// Whether the bytes may be the whole file, in which case they replace the existing one.
     pub replaces: bool,
 }
 
-/// Makes a directory and those above it.
+/// Creates a directory and its missing parents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MakeDirectory {
     /// Ends in a slash.
     pub path: String,
-    /// Ids of what may be made.
     pub ids: NewIds,
-    /// An existing directory is no error.
+    /// Succeeds if the directory already exists.
     pub exist_ok: bool,
-    /// Acts once for its key.
+    /// Makes retries with the same `Idempotency-Key` apply only once.
     pub idempotency: Option<Idempotency>,
 }
 
-/// Removes a file, or with a slash at the end a directory.
+/// Removes a file, or a directory if the path ends in a slash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delete {
-    /// What.
     pub path: String,
-    /// What must hold at the path.
     pub condition: Condition,
-    /// Remove what is in the directory first.
+    /// Removes the directory's contents first.
     pub recursive: bool,
-    /// Acts once for its key.
+    /// Makes retries with the same `Idempotency-Key` apply only once.
     pub idempotency: Option<Idempotency>,
-    /// Goes on with this directory: see [`Deleted::directory`]. If another one has the path by now, nothing is done.
+    /// Continues deleting this directory; see [`Deleted::directory`]. If a different directory now has the
+    /// path, nothing is done.
     pub directory: Option<EntryId>,
 }
 
-/// Gives a file, or with slashes at the ends a directory, another name.
+/// Renames a file, or a directory if both paths end in a slash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rename {
-    /// What.
     pub from: String,
-    /// Its new name.
     pub to: String,
-    /// Whether a file or an empty directory that is there may go.
+    /// Whether a file or empty directory at `to` may be replaced.
     pub replace: bool,
-    /// What must hold at `from`.
+    /// Precondition on `from`.
     pub condition: Condition,
-    /// What the ids of missing parent directories are derived from. Random.
+    /// Random seed for the ids of missing parent directories.
     pub directories: u128,
-    /// Acts once for its key.
+    /// Makes retries with the same `Idempotency-Key` apply only once.
     pub idempotency: Option<Idempotency>,
 }
 
-/// What one delete command did.
+/// The result of one delete command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deleted {
-    /// Entries removed.
+    /// Number of entries removed.
     pub removed: u32,
-    /// Entries are left: repeat it.
+    /// Entries remain, so the command must be repeated.
     pub more: bool,
-    /// The directory that has them. A filer of old does not say.
+    /// The directory that still has entries. Older filers do not set this.
     pub directory: Option<EntryId>,
 }
 
-/// Which entry, and which of its chunks.
+/// A lookup of an entry and a range of its chunks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolve {
-    /// The path; a directory's may end in a slash.
+    /// A directory's path may end in a slash.
     pub path: String,
-    /// Chunks from the one that holds this byte …
+    /// Chunks are returned starting with the one that contains this byte.
     pub offset: u64,
-    /// … this many at most. 0: the entry alone.
+    /// Maximum number of chunks. 0 returns only the entry.
     pub chunks: u32,
-    /// The last so many bytes, instead of `offset`.
+    /// Selects the last `suffix` bytes. Overrides `offset`.
     pub suffix: Option<u64>,
 }
 
-/// An entry and chunks of it, of one moment.
+/// An entry and the requested chunks, from one snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
-    /// What stands at the path.
     pub entry: EntryInfo,
-    /// The chunks that were asked for.
     pub chunks: Vec<LocatedChunk>,
 }
 
-/// Which part of which directory.
+/// A request for one page of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct List {
-    /// Empty for the root, else with a slash at the end.
+    /// Ends in a slash. Empty for the root.
     pub directory: String,
-    /// Only what has a name there that begins so. It has no slash.
+    /// Lists only children whose names have this prefix. Contains no slash.
     pub prefix: String,
-    /// All below it.
+    /// Includes all descendants.
     pub recursive: bool,
-    /// Entries of the page.
+    /// Maximum page size.
     pub limit: u32,
-    /// The path, relative to the directory, after which to go on.
+    /// Lists entries after this path, relative to the directory.
     pub after: Option<String>,
 }
 
 /// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// In the order of their paths' bytes.
+    /// Sorted bytewise by path.
     pub entries: Vec<EntryInfo>,
-    /// Whether there are further ones.
+    /// Whether more pages follow.
     pub more: bool,
 }
 
-/// What a tenant may use: beyond a hard limit nothing is stored, beyond a soft one it is said. Bytes are those of its files
-/// and of uploads that are under way.
+/// A tenant's limits. Writes beyond a hard limit fail, and exceeding a soft limit produces a warning. Bytes
+/// cover files and uploads in progress. Objects are files and directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quota {
-    /// Bytes.
     pub hard_bytes: Option<u64>,
-    /// Bytes.
     pub soft_bytes: Option<u64>,
-    /// Files and directories.
     pub hard_objects: Option<u64>,
-    /// Files and directories.
     pub soft_objects: Option<u64>,
 }
 
-/// What one tenant uses.
+/// A tenant's usage and quota.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Usage {
-    /// Which tenant.
     pub tenant: TenantId,
-    /// Its name.
     pub name: String,
-    /// Bytes of all its files.
+    /// Total size of all files, before deduplication.
     pub logical_bytes: u64,
-    /// Bytes of uploads that are under way.
+    /// Bytes of uploads in progress.
     pub uploading_bytes: u64,
-    /// What it may use.
     pub quota: Quota,
-    /// Its files.
     pub files: u64,
-    /// Its directories.
     pub directories: u64,
 }
 
-/// What came of comparing a page of a volume's needles with the records.
+/// The result of comparing a page of a volume's needles with the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VolumeChecked {
-    /// Needles of the page.
+    /// Number of needles in the page.
     pub needles: u64,
-    /// Those that no record names, and that none can name any more.
+    /// Orphans: needles that no metadata references, and that no future commit can reference.
     pub strays: u64,
-    /// Their bytes.
     pub stray_bytes: u64,
-    /// Those that no record names, and that are too young to say more.
+    /// Unreferenced needles that are too recent to count as orphans.
     pub young: u64,
-    /// Strays that are deleted on every server.
+    /// Orphans deleted on every replica.
     pub removed: u64,
-    /// Where the next page begins; `None` after the last.
+    /// Cursor for the next page. `None` after the last.
     pub next: Option<String>,
-    /// Why some strays could not be deleted; empty where none was kept.
+    /// Why some orphans could not be deleted. Empty if no deletion failed.
     pub problem: String,
 }
 
-/// A copy that somebody needs and that could not be read.
+/// A referenced copy that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unread {
-    /// Of which content.
     pub hash: ContentHash,
-    /// Where it should be.
     pub volume: VolumeId,
-    /// All servers say that they do not have it, or not whole.
+    /// Every replica reports it missing or corrupt.
     pub lost: bool,
-    /// What they say.
+    /// The servers' errors.
     pub problem: String,
 }
 
-/// What came of trying whether contents can be read.
+/// The result of checking that a page of contents is readable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContentsChecked {
-    /// Copies that were tried.
+    /// Number of copies checked.
     pub copies: u64,
-    /// Those that could not be read.
+    /// The copies that could not be read.
     pub unread: Vec<Unread>,
-    /// The last content that was looked at; `None` at the end.
+    /// The last content checked. `None` after the last page.
     pub next: Option<ContentHash>,
 }
 
-/// How the filer is.
+/// A filer's status and statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilerStatus {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// The Raft term.
     pub raft_term: u64,
     /// The last applied log index.
     pub raft_applied: u64,
-    /// The log time in ms.
     pub log_time_ms: u64,
-    /// Usage of each tenant.
     pub tenants: Vec<Usage>,
-    /// Contents that tenants own.
+    /// Number of contents that tenants own.
     pub contents_owned: u64,
     /// The sum of their reference counts.
     pub references: u64,
-    /// Copies.
     pub copies: u64,
-    /// Bytes of the copies' needles.
+    /// Total size of the copies' needles.
     pub copy_bytes: u64,
-    /// Rows of the delete queue.
+    /// Number of rows in the delete queue.
     pub delete_queue: u64,
-    /// Manifests that no file has yet.
+    /// Manifests that do not belong to a file yet.
     pub manifests_unpublished: u64,
-    /// Manifests whose references are being dropped.
+    /// Manifests whose references are being released.
     pub manifests_draining: u64,
-    /// Ingest sessions alive.
+    /// Number of live ingest sessions.
     pub sessions: u64,
     /// `sync` or `async`.
     pub durability: String,
-    /// The engine of the path index.
+    /// The metadata storage engine.
     pub path_index_mode: String,
-    /// Why it can't do its work yet.
+    /// Why the filer is not ready, if it is not.
     pub not_ready: Option<String>,
-    /// The filers.
+    /// Members of the filers' Raft group.
     pub filers: Vec<GroupMember>,
-    /// What keeps the one that answered from its work.
+    /// Why the responding filer cannot work, if it cannot.
     pub filers_problem: Option<String>,
-    /// How garbage is collected.
     pub garbage: Garbage,
-    /// Small contents that are in no volume yet.
     pub staging: Staging,
-    /// How copies of one content are joined.
+    /// Status of the job that merges duplicate copies.
     pub merger: Merging,
-    /// What was compared of volumes and records.
+    /// Totals of the comparisons of volumes and metadata.
     pub reconciler: Reconciling,
-    /// Tenants count on each other's contents, and can tell by it what others have.
+    /// Uploads are deduplicated across tenants, which reveals what other tenants store.
     pub dedup_across_tenants: bool,
 }
 
-/// What a filer's merger has done since that filer's start.
+/// Activity of the job that merges duplicate copies, since the filer started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Merging {
-    /// Whether a pass over all copies is under way.
+    /// Whether a pass over all copies is running.
     pub running: bool,
-    /// Copies that it has looked at, or the last one.
+    /// Number of copies scanned by the current or last pass.
     pub looked: u64,
-    /// Copies that gave way to others.
+    /// Number of copies that were replaced by others.
     pub joined: u64,
-    /// Their bytes.
     pub joined_bytes: u64,
-    /// When the last pass came to its end, in ms since 1970.
+    /// When the last pass finished, in ms since the Unix epoch.
     pub ended_ms: Option<u64>,
-    /// Why the last one did not, for people; empty where it did.
+    /// Human-readable reason why the last pass failed. Empty if it succeeded.
     pub problem: String,
 }
 
-/// What a filer has compared of volumes and records since its start. What was compared twice is counted twice.
+/// Totals of the comparisons of volumes and metadata since the filer started. Repeated checks count again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reconciling {
-    /// Needles that were looked for in the records.
+    /// Needles looked up in the metadata.
     pub needles: u64,
-    /// Those that nothing names, and nothing will.
+    /// Orphan needles found.
     pub strays: u64,
-    /// Those of them that were deleted.
+    /// Orphan needles deleted.
     pub removed: u64,
-    /// Copies that were looked for in the volumes.
+    /// Copies looked up in the volumes.
     pub copies: u64,
-    /// Those that no server has.
+    /// Copies that no server has.
     pub lost: u64,
-    /// When the last page was compared, in ms since 1970.
+    /// When the last page was compared, in ms since the Unix epoch.
     pub last_ms: Option<u64>,
 }
 
-/// Small contents that came with their commands, and wait to be packed into volumes.
+/// Small contents that were sent with their commands and wait to be packed into volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Staging {
-    /// Contents up to so many bytes come so now; 0: none.
+    /// Current size limit for staging. 0 if staging is disabled.
     pub bytes_max: u32,
-    /// How many wait.
     pub contents: u64,
-    /// Their bytes.
     pub bytes: u64,
-    /// Why they could not be packed when that was last tried, for people; empty where nothing is wrong.
+    /// Human-readable reason why the last packing attempt failed. Empty if there is no problem.
     pub problem: String,
 }
 
-/// Copies that no tenant points to. They wait in the delete queue for a while, are condemned, and go with their needles.
+/// Garbage collection status. Unreferenced copies wait in the delete queue for the grace period, are marked
+/// for deletion, and are then removed with their needles.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Garbage {
-    /// How long they wait, in ms; `None` where nothing is collected.
+    /// The grace period. `None` if garbage collection is disabled.
     pub grace_ms: Option<u64>,
-    /// How long the oldest has waited, in ms.
+    /// How long the oldest queued copy has waited.
     pub oldest_ms: Option<u64>,
-    /// Copies whose needles are being deleted.
+    /// Copies that are marked for deletion.
     pub condemned: u64,
-    /// Their bytes.
     pub condemned_bytes: u64,
-    /// Copies that are gone since the first.
+    /// Copies deleted so far.
     pub gone: u64,
-    /// Their bytes.
     pub gone_bytes: u64,
-    /// Condemned copies whose needles could not be deleted when that was last tried.
+    /// Marked copies whose needles could not be deleted in the last attempt.
     pub hindered: u64,
-    /// Why, for people; empty where nothing keeps them.
+    /// Human-readable reason for that. Empty if no deletion is blocked.
     pub problem: String,
 }

@@ -1,4 +1,4 @@
-//! Uploads that take several requests.
+//! Resumable uploads, which span several requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,88 +10,83 @@ use hay_common::model::Chunk;
 use super::{Attributes, Caller, ChunkRef, Content, FilerClient, Put, PutFile, Session};
 use crate::grpc::uploads as grpc;
 
-/// Begins an upload.
+/// A request to start an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewUpload {
-    /// Its id. Random.
+    /// Randomly generated.
     pub id: UploadId,
-    /// What it ends in. Without a path: a part of which others make a file.
+    /// The put that completes the upload. Without a path, the upload is a part to be concatenated with
+    /// others.
     pub put: PutFile,
-    /// Bytes of the whole, where that is known.
+    /// Total size in bytes, if known.
     pub size: Option<u64>,
-    /// It comes in pieces of so many bytes, in any order; `None`: each behind those before it.
+    /// Size of the pieces, which may arrive in any order. `None` for a sequential upload.
     pub piece_bytes: Option<u32>,
-    /// SHA-256 of the whole, where it is announced.
+    /// SHA-256 of the whole file, if declared.
     pub digest: Option<[u8; 32]>,
-    /// What a protocol gives back as it came.
+    /// Opaque protocol metadata, returned unchanged.
     pub note: String,
-    /// How long it is kept after something has come.
+    /// How long the upload is kept after it last received data.
     pub life: Duration,
 }
 
-/// Chunks that have come.
+/// Received chunks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Arrived {
-    /// These.
+    /// Chunks listed in the command.
     Here(Vec<ChunkRef>),
-    /// Those that were added to an unpublished manifest, which is no more after this.
+    /// Chunks that were added to an unpublished manifest. The command consumes the manifest.
     Gathered(ManifestId),
 }
 
-/// Gives chunks to an upload.
+/// A request to add chunks to an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakeChunks {
-    /// Which.
     pub upload: UploadId,
-    /// Where in the file they begin. In an upload that comes in order they may begin where its last chunk does that is not full, and take
-    /// its place.
+    /// File offset of the first chunk. In a sequential upload, this may be the offset of a partial last
+    /// chunk, which is then replaced.
     pub offset: u64,
-    /// How many bytes had come of an upload that comes in order, or nothing is taken.
+    /// For a sequential upload, the number of bytes received so far. On a mismatch, nothing is added.
     pub behind: Option<u64>,
     /// At most [`hay_common::limits::REFS_PER_ROW_MAX`].
     pub chunks: Arrived,
 }
 
-/// What has come of an upload.
+/// An upload's progress, also used to detect concurrent changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct UploadSeen {
-    /// Chunks.
     pub chunks: u32,
-    /// Their bytes.
     pub bytes: u64,
-    /// How often something that had come gave way to something else.
+    /// How often received data was replaced.
     pub replaced: u64,
 }
 
-/// An upload that is under way.
+/// An upload in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
-    /// Which.
     pub id: UploadId,
-    /// Where its file is to stand; empty: it is a part.
+    /// Destination path. Empty for a part.
     pub path: String,
-    /// What is kept beside the bytes.
     pub attributes: Attributes,
-    /// Bytes of the whole, where that is known.
+    /// Total size in bytes, if known.
     pub size: Option<u64>,
     /// As in [`NewUpload::piece_bytes`].
     pub piece_bytes: Option<u32>,
-    /// SHA-256 of the whole, where it was announced.
+    /// SHA-256 of the whole file, if declared.
     pub digest: Option<[u8; 32]>,
-    /// What a protocol gives back as it came.
+    /// Opaque protocol metadata, returned unchanged.
     pub note: String,
-    /// When it was begun, in ms since 1970.
+    /// When the upload started, in ms since the Unix epoch.
     pub begun_ms: u64,
-    /// When it is given up.
+    /// When the upload expires.
     pub expires_ms: u64,
-    /// What has come.
     pub seen: UploadSeen,
-    /// Who has begun it.
+    /// The principal that started the upload.
     pub begun_by: PrincipalId,
 }
 
 impl Upload {
-    /// Its file, with what was said of it when it was begun.
+    /// Copies the attributes given at the start of the upload into the result of its put.
     fn described(&self, mut put: Put) -> Put {
         put.entry.content_type = self.attributes.content_type.clone();
         put.entry.user_metadata = self.attributes.user_metadata.clone();
@@ -99,72 +94,71 @@ impl Upload {
     }
 }
 
-/// What came of an upload.
+/// The result of a completed upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CameOfIt {
-    /// A file.
+    /// The upload became a file.
     Put(Put),
-    /// It went into another.
+    /// The upload was concatenated into another upload.
     Joined(UploadId),
 }
 
-/// What is known of an upload.
+/// The state of an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FoundUpload {
-    /// It is under way.
+    /// In progress.
     Open(Upload),
-    /// It is complete, and what a protocol gives back as it came.
+    /// Completed, with its result and its protocol metadata (`note`).
     Done(CameOfIt, String),
 }
 
-/// Chunks of an upload that stand one behind the other.
+/// A run of consecutive chunks of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UploadRun {
-    /// The number of the first.
+    /// Number of the first chunk.
     pub first: u32,
-    /// How many.
     pub chunks: u32,
-    /// Where the first begins in the file.
+    /// File offset of the first chunk.
     pub offset: u64,
-    /// Bytes of all.
     pub bytes: u64,
 }
 
-/// A page of what has come of an upload.
+/// A page of the chunks that an upload has received.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct UploadPage {
-    /// In the order of the file.
+    /// In file order.
     pub runs: Vec<UploadRun>,
-    /// The chunks themselves, where they were asked for.
+    /// The individual chunks, if requested.
     pub chunks: Vec<Chunk>,
-    /// The number from which the next page goes on.
+    /// Number of the first chunk of the next page.
     pub next: Option<u32>,
 }
 
-/// Makes one file of several uploads that have no path.
+/// A request to concatenate several pathless uploads into one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinUploads {
-    /// The id under which that is remembered. Random.
+    /// Random id under which the result is recorded.
     pub id: UploadId,
-    /// What they become.
+    /// The put that creates the file.
     pub put: PutFile,
-    /// What a protocol gives back as it came.
+    /// Opaque protocol metadata, returned unchanged.
     pub note: String,
-    /// In the order of the file, with what had come when the root was made.
+    /// The parts in file order, each with its progress when the root hash was computed.
     pub parts: Vec<(UploadId, UploadSeen)>,
-    /// The hash of the root of all chunks.
+    /// Root of the hash tree over all chunks.
     pub root_hash: ContentHash,
 }
 
 impl FilerClient {
-    /// Begins an upload. Gives its id: another than the one that is wanted where the same request had begun it before, under its
-    /// `Idempotency-Key`.
+    /// Starts an upload and returns its id. A retry with the same `Idempotency-Key` returns the original id,
+    /// not the requested one.
     pub async fn begin_upload(&self, caller: Caller, new: NewUpload) -> Result<Option<UploadId>, Failure> {
         let outcome = self.commit_anywhere(caller, grpc::begin_op(new)).await?;
         Ok(UploadId::from_slice(&outcome.made))
     }
 
-    /// Gives chunks to an upload. Failures as for [`FilerClient::put`]; `upload_conflict` where it is complete, or somebody else has gone on.
+    /// Adds chunks to an upload. Fails with `upload_conflict` if the upload is complete or another request
+    /// has advanced it. Other failures are as for [`FilerClient::put`].
     pub async fn take_chunks(
         &self,
         caller: Caller,
@@ -174,12 +168,12 @@ impl FilerClient {
         self.commit(caller, &session.ticket(), grpc::take_op(take)).await.map(drop)
     }
 
-    /// Says how many bytes an upload has of which that was not known.
+    /// Sets the size of an upload that was started without one.
     pub async fn set_upload_size(&self, caller: Caller, upload: UploadId, size: u64) -> Result<(), Failure> {
         self.commit_anywhere(caller, grpc::set_size_op(upload, size)).await.map(drop)
     }
 
-    /// Makes the file of an upload appear. `upload_conflict` where something else had come than was `seen`.
+    /// Publishes an upload as a file. Fails with `upload_conflict` if its progress differs from `seen`.
     pub async fn complete_upload(
         &self,
         caller: Caller,
@@ -192,8 +186,8 @@ impl FilerClient {
         Ok(upload.described(put))
     }
 
-    /// The same with other chunks that hold the same bytes. What came of the upload is given up. `note`: what a protocol is given back from now on.
-    /// Failures also as for [`FilerClient::put`].
+    /// Like `complete_upload`, but publishes the rechunked `content` and releases the original chunks. `note`
+    /// replaces the upload's protocol metadata. Can also fail as [`FilerClient::put`] does.
     pub async fn complete_upload_cut(
         &self,
         caller: Caller,
@@ -206,7 +200,7 @@ impl FilerClient {
         Ok(upload.described(put))
     }
 
-    /// Gives an upload up. `begun_by`: whose it is, where it is another's, for those who manage the tree.
+    /// Aborts an upload. A manager of the tree can abort another principal's upload by setting `begun_by`.
     pub async fn abort_upload(
         &self,
         caller: Caller,
@@ -216,17 +210,17 @@ impl FilerClient {
         self.commit_anywhere(caller, grpc::abort_op(upload, begun_by)).await.map(drop)
     }
 
-    /// Makes one file of several uploads.
+    /// Concatenates several uploads into one file.
     pub async fn join_uploads(&self, caller: Caller, join: JoinUploads) -> Result<Put, Failure> {
         crate::grpc::filer::put_done(self.commit_anywhere(caller, grpc::join_op(join)).await?)
     }
 
-    /// An upload of the caller's.
+    /// Returns one of the caller's uploads.
     pub async fn upload(&self, caller: Caller, id: UploadId) -> Result<FoundUpload, Failure> {
         self.once_more((), |()| grpc::one(&self.0.filer, caller, id)).await
     }
 
-    /// At most `limit` uploads of the caller's after the one of id `after`, and whether there are more.
+    /// Returns up to `limit` of the caller's uploads after the id `after`, and whether more follow.
     pub async fn uploads(
         &self,
         caller: Caller,
@@ -236,7 +230,8 @@ impl FilerClient {
         self.once_more((), |()| grpc::list(&self.0.filer, caller, after, limit)).await
     }
 
-    /// As [`FilerClient::uploads`], those of everybody into the tree, for those who manage it. `after`: who began the last one, and its id.
+    /// Like [`FilerClient::uploads`], but lists the uploads of all principals in the tree. For its managers.
+    /// `after` holds the principal and id of the previous page's last upload.
     pub async fn all_uploads(
         &self,
         caller: Caller,
@@ -246,7 +241,7 @@ impl FilerClient {
         self.once_more((), |()| grpc::list_all(&self.0.filer, caller, after, limit)).await
     }
 
-    /// What has come of an upload, from chunk `from` on.
+    /// Lists the chunks that an upload has received, starting with number `from`.
     pub async fn upload_chunks(
         &self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! What tenants have used and how they are charged, who has a content, and what tenants have from each other by shares.
+//! Queries of usage, charging, the holders of a content, and contents imported through shares.
 
 use hay_common::charging::Charging;
 use hay_common::error::Failure;
@@ -8,135 +8,131 @@ use hay_common::model::Copy;
 use super::{Caller, FilerClient};
 use crate::grpc::usage as grpc;
 
-/// Days of a tenant.
+/// A range of days for one tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UsagePeriod {
-    /// Whose; `None`: the caller's own.
+    /// If `None`, the caller's tenant.
     pub tenant: Option<TenantId>,
-    /// A moment of the first day, in ms since 1970.
+    /// Any time in the first day, in ms since the Unix epoch.
     pub from_ms: u64,
-    /// A moment of the last.
+    /// Any time in the last day.
     pub to_ms: u64,
 }
 
-/// What a tenant has used.
+/// A tenant's usage over a period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageReport {
-    /// Which.
     pub tenant: TenantId,
-    /// Its name, as long as something of it is left.
+    /// `None` if the tenant has been completely deleted.
     pub name: Option<String>,
-    /// How tenants are charged now.
+    /// The current charging mode.
     pub charging: Charging,
-    /// Each day of which something is known.
+    /// The days that have records.
     pub days: Vec<UsageDay>,
 }
 
-/// A day of it. Today's is what was until now.
+/// A tenant's usage on one day. Today's covers the time until now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UsageDay {
-    /// When it began, in ms since 1970.
+    /// Start of the day, in ms since the Unix epoch.
     pub begin_ms: u64,
-    /// Bytes of its files, times the milliseconds for which it had them.
+    /// File bytes multiplied by the milliseconds for which they were stored.
     pub stored_byte_ms: u128,
-    /// The same of bytes that it pays for.
+    /// The same for the bytes that the tenant is charged for.
     pub charged_byte_ms: u128,
-    /// Bytes of its files when the day ended.
+    /// Total size of the files at the end of the day.
     pub bytes: u64,
-    /// Its files when the day ended.
+    /// Number of files at the end of the day.
     pub files: u64,
-    /// Bytes that it imported from others.
+    /// Bytes imported from other tenants.
     pub shared_in_bytes: u64,
-    /// Bytes that others imported from it.
+    /// Bytes imported by other tenants.
     pub shared_out_bytes: u64,
 }
 
-/// How tenants are charged.
+/// The charging mode and the state of the job that computes charges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChargingState {
-    /// What administrators want.
+    /// The configured mode.
     pub mode: Charging,
-    /// By what tenants pay until the next reckoning is through.
+    /// The mode that applies until the next computation of charges finishes.
     pub in_force: Charging,
-    /// When that was reckoned, in ms of log time; `None`: never.
+    /// When charges were last computed, in ms of log time. `None` if never.
     pub since_ms: Option<u64>,
-    /// Whether the next one is under way.
+    /// Whether charges are being computed now.
     pub is_reckoning: bool,
 }
 
-/// A content, and who has it.
+/// A content and the tenants that hold it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentReport {
-    /// Bytes.
+    /// In bytes.
     pub size: u32,
-    /// How tenants are charged.
     pub charging: Charging,
-    /// Who has it, in the order in which they came to.
+    /// In the order in which they acquired the content.
     pub tenants: Vec<ContentTenant>,
-    /// Where it is.
     pub copies: Vec<Copy>,
 }
 
-/// A tenant that has a content.
+/// A tenant that holds a content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentTenant {
-    /// Which.
     pub tenant: TenantId,
-    /// Its name, as long as something of it is left.
+    /// `None` if the tenant has been completely deleted.
     pub name: Option<String>,
-    /// Files, and chunks of files, that count on it.
+    /// Number of the tenant's files and chunks that reference the content.
     pub references: u64,
-    /// The copy that it reads.
+    /// The copy that the tenant uses.
     pub copy: CopyId,
-    /// So many bytes it pays for.
+    /// Bytes charged to the tenant.
     pub pays: u64,
 }
 
-/// Which contents that came by shares are asked for.
+/// A query for contents imported through shares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedContents {
-    /// Those that others have from the caller's tenant, in the place of those that it has from others.
+    /// Lists contents that others imported from the caller's tenant, instead of those that it imported.
     pub to_others: bool,
-    /// Only this one.
+    /// Lists only this content.
     pub hash: Option<ContentHash>,
-    /// Empty, or what came with the page before.
+    /// The previous page's cursor. Empty for the first page.
     pub after: Vec<u8>,
-    /// At most so many.
+    /// Maximum page size.
     pub limit: u32,
 }
 
-/// One of them.
+/// A content that one tenant imported from another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedContent {
-    /// Which.
     pub hash: ContentHash,
-    /// Bytes.
+    /// In bytes.
     pub size: u32,
     /// The other tenant.
     pub tenant: TenantId,
-    /// public, explicit or consortium.
+    /// `public`, `explicit` or `consortium`.
     pub share_type: String,
-    /// Since when, in ms since 1970.
+    /// In ms since the Unix epoch.
     pub since_ms: u64,
 }
 
 impl FilerClient {
-    /// What a tenant has used on some days. Of another than the caller's own only administrators are told.
+    /// Returns a tenant's usage over a period. Only administrators may query another tenant.
     pub async fn usage_report(&self, caller: Caller, period: UsagePeriod) -> Result<UsageReport, Failure> {
         self.once_more((), |()| grpc::report(&self.0.filer, caller, period)).await
     }
 
-    /// How tenants are charged, for administrators.
+    /// Returns the charging state. For administrators.
     pub async fn charging(&self, caller: Caller) -> Result<ChargingState, Failure> {
         self.once_more((), |()| grpc::charging(&self.0.filer, caller)).await
     }
 
-    /// Who has a content, for administrators.
+    /// Returns the tenants that hold a content. For administrators.
     pub async fn content(&self, caller: Caller, hash: ContentHash) -> Result<ContentReport, Failure> {
         self.once_more((), |()| grpc::content(&self.0.filer, caller, hash)).await
     }
 
-    /// A page of contents that the caller's tenant has in common with others by shares, and where the next one begins.
+    /// Returns a page of the contents that the caller's tenant has in common with others through imports, and
+    /// the next page's cursor.
     pub async fn shared_contents(
         &self,
         caller: Caller,

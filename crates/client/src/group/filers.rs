@@ -1,5 +1,8 @@
-//! The filers of a group as one. Each call of a principal is one try, and where it fails the next call goes to the next member:
-//! only the caller knows what an unanswered try of a command means (see [`crate::FilerClient`]), so only it repeats.
+//! Presents a group of filers as one service.
+//!
+//! A call on behalf of a principal is tried once, and after a failure the next call goes to another member.
+//! Retries are left to the caller, which alone knows what an unanswered command means (see
+//! [`crate::FilerClient`]).
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Group, Members, repeated};
 
-/// The filers among `members` that lead, whichever they are.
+/// Returns a filer service that routes calls to the leader among `members`.
 pub fn filers(
     members: Members,
     credentials: &Credentials,
@@ -44,12 +47,13 @@ macro_rules! calls {
                 &self,
                 request: Request<v1::FilerStatusRequest>,
             ) -> Result<Response<v1::FilerStatusReply>, Status> {
-                // Whoever asks wants to know how it stands now, of the leader if there is one.
+                // Try each member once: the caller wants the current status, from the leader if there is one.
                 let again = repeated(request);
                 self.0.ask_round(|filer| filer.filer_status(again())).await
             }
 
-            // These two read a page of what volumes hold, which takes longer than a leader may be silent otherwise.
+            // These two read a page of data from volumes, which takes longer than the usual timeout for a
+            // leader.
             async fn check_volume(
                 &self,
                 request: Request<v1::CheckVolumeRequest>,

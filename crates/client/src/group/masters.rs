@@ -1,4 +1,4 @@
-//! The masters of a cluster as one.
+//! Presents a cluster's masters as one service.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::{Group, Members, repeated};
 
 type AnyMaster = dyn Master<HeartbeatStream = BoxStream<HeartbeatCommand>, WatchVolumeMapStream = BoxStream<VolumeMapReply>>;
 
-/// The masters among `members` that lead, whichever they are.
+/// Returns a master service that routes calls to the leader among `members`.
 pub fn masters(
     members: Members,
     credentials: &Credentials,
@@ -42,8 +42,8 @@ impl Master for Masters {
         &self,
         request: Request<Streaming<HeartbeatReport>>,
     ) -> Result<Response<Self::HeartbeatStream>, Status> {
-        // Reports can be offered to one master only, and a server that is refused pauses before it tries the next. So the leader is
-        // found first, by something that only a leader does.
+        // The report stream can be passed to only one master, and a rejected server pauses before it tries
+        // the next. So find the leader first, with a call that only a leader accepts.
         let changes = || Request::new(WatchVolumeMapRequest::default());
         drop(self.0.ask_round(|master| master.watch_volume_map(changes())).await?);
         self.0.ask_once(|master| master.heartbeat(request)).await
@@ -61,7 +61,7 @@ impl Master for Masters {
         let as_it_stands = request.get_ref().as_it_stands;
         let again = repeated(request);
         if as_it_stands {
-            // Who is asked need not lead, and who can't answer must not be waited for.
+            // Any master can answer this, so do not wait for those that are unresponsive.
             let version = |map: &VolumeMapReply| map.version;
             return self.0.ask_all(|master| master.volume_map(again()), version).await;
         }
@@ -72,7 +72,7 @@ impl Master for Masters {
         &self,
         request: Request<WatchVolumeMapRequest>,
     ) -> Result<Response<Self::WatchVolumeMapStream>, Status> {
-        // Who watches tries again by itself.
+        // Watchers retry by themselves.
         let again = repeated(request);
         self.0.ask_round(|master| master.watch_volume_map(again())).await
     }
@@ -89,7 +89,7 @@ impl Master for Masters {
         &self,
         request: Request<RepairVolumeRequest>,
     ) -> Result<Response<RepairVolumeReply>, Status> {
-        // Asked for again, it names the repair that is under way.
+        // A retry returns the repair that is already running.
         let again = repeated(request);
         self.0.ask_round(|master| master.repair_volume(again())).await
     }
@@ -106,7 +106,7 @@ impl Master for Masters {
         &self,
         request: Request<ForgetServerRequest>,
     ) -> Result<Response<ForgetServerReply>, Status> {
-        // Done by an earlier call whose answer was lost, it says that there is no such server.
+        // If an earlier attempt succeeded but its reply was lost, the retry reports an unknown server.
         let again = repeated(request);
         self.0.ask_round(|master| master.forget_server(again())).await
     }
@@ -115,7 +115,7 @@ impl Master for Masters {
         &self,
         request: Request<AdoptVolumesRequest>,
     ) -> Result<Response<AdoptVolumesReply>, Status> {
-        // Done by an earlier call whose answer was lost, it says that there is nothing to do.
+        // If an earlier attempt succeeded but its reply was lost, the retry finds nothing to adopt.
         let again = repeated(request);
         self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.adopt_volumes(again())).await
     }
@@ -124,7 +124,7 @@ impl Master for Masters {
         &self,
         request: Request<CreateVolumesRequest>,
     ) -> Result<Response<CreateVolumesReply>, Status> {
-        // Repeated where nothing was done, or where the connection broke: then a few more may be made, and each server has a bound.
+        // A retry after a broken connection may create a few extra volumes. The limit per server bounds that.
         let again = repeated(request);
         self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.create_volumes(again())).await
     }

@@ -1,8 +1,9 @@
-//! Several members of one Raft group as one service: a call goes to the member that answered last, and on to the others
-//! where it is down or does not lead. Over the direct binding there is one member and none of this is needed.
+//! Presents the members of a Raft group as one service. A call goes to the member that answered last, and
+//! fails over to the others if that member is down or not the leader. The in-process binding has one member
+//! and does not use this.
 //!
-//! A leader that a member names and that stands in no list of this process is called, too, and remembered: the group may
-//! have other members by now than when the process was started.
+//! Redirects to a leader outside the configured list are followed and remembered, because the membership may
+//! have changed since the process started.
 
 mod filers;
 mod masters;
@@ -28,34 +29,34 @@ use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};
 pub use filers::filers;
 pub use masters::masters;
 
-/// Between rounds in which no member could do it: an election is under way, or the only member starts again.
+/// Backoff between rounds in which every member failed, as during an election or a sole member's restart.
 const ROUNDS: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(20),
     pause_max: Duration::from_millis(500),
 };
 
-/// A list of members that can't be called.
+/// An invalid list of members.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
-    /// Nobody was named.
+    /// The list is empty.
     #[error("no address was named")]
     Empty,
-    /// One is no address.
+    /// An address is malformed.
     #[error(transparent)]
     Address(#[from] AddressError),
 }
 
-/// The members of a group by their addresses: at least one.
+/// The addresses of a group's members. Never empty.
 #[derive(Debug, Clone)]
 pub struct Members {
     listed: Vec<(String, Channels)>,
-    /// Whether others may be dialled.
+    /// Whether to connect to leaders outside the list.
     dials: bool,
 }
 
 impl Members {
-    /// Those at `addresses` (`HOST:PORT`). Connections are opened by the first call; within a tokio runtime.
+    /// Creates members at `addresses` (`HOST:PORT`). Connections open on first use. Requires a tokio runtime.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -68,15 +69,15 @@ impl Members {
         Ok(Self { listed, dials: true })
     }
 
-    /// Those at the other ends of connections that are made already, each with its address, and no others.
+    /// Creates members from existing connections and their addresses. No other address is ever dialled.
     ///
     /// # Errors
-    /// `Empty`.
+    /// Returns `Empty` if `members` is empty.
     pub fn over(members: Vec<(String, Channels)>) -> Result<Self, GroupError> {
         if members.is_empty() { Err(GroupError::Empty) } else { Ok(Self { listed: members, dials: false }) }
     }
 
-    /// As a group whose members `serve` at the other ends of their connections.
+    /// Builds a group, using `serve` to create each member's client from its connections.
     fn into_group<S: ?Sized + Send + Sync>(
         self,
         serve: impl Fn(Channels) -> Arc<S> + Send + Sync + 'static,
@@ -93,22 +94,22 @@ impl Members {
 
 type Reply<R> = Result<Response<R>, Status>;
 
-/// A call of a member, made as often as it takes.
+/// A call to a member that can be repeated.
 trait Call<S: ?Sized, R>: for<'m> Fn(&'m S) -> BoxFuture<'m, Reply<R>> + Send + Sync {}
 
 impl<S: ?Sized, R, F: for<'m> Fn(&'m S) -> BoxFuture<'m, Reply<R>> + Send + Sync> Call<S, R> for F {}
 
-/// The same request as often as it is asked for.
+/// Returns a function that produces copies of `request`.
 fn repeated<Q: Clone>(request: Request<Q>) -> impl Fn() -> Request<Q> {
     let (metadata, _, message) = request.into_parts();
     move || Request::from_parts(metadata.clone(), Default::default(), message.clone())
 }
 
-/// One member and where it is.
+/// A member's address and client.
 struct Member<S: ?Sized> {
     address: String,
     service: Arc<S>,
-    /// It did not answer when it was asked last.
+    /// The last call to this member failed with `unavailable`.
     is_silent: AtomicBool,
 }
 
@@ -122,18 +123,18 @@ impl<S: ?Sized> Member<S> {
     }
 }
 
-/// Makes a member of an address. `None` for what is no address.
+/// Creates a client for an address. Returns `None` if the address is malformed.
 type Dial<S> = Box<dyn Fn(&str) -> Option<Arc<S>> + Send + Sync>;
 
 /// The members of one group.
 struct Group<S: ?Sized> {
-    /// Those of the list, and after them leaders that were learned of.
+    /// The configured members, followed by leaders learned from redirects.
     members: ArcSwap<Vec<Arc<Member<S>>>>,
     listed: usize,
     dial: Option<Dial<S>>,
-    /// Which one answered last. A hint: any value is good.
+    /// Index of the member that answered last. It is only a hint, so any value is valid.
     current: AtomicUsize,
-    /// How long one member may say nothing.
+    /// Timeout for one attempt on one member.
     try_time: Duration,
     clock: SharedClock,
     random: SharedRandom,
@@ -154,10 +155,11 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         self.members.load().iter().position(|member| member.address == address)
     }
 
-    /// What a call says of the `member` at `at`, which did it unless it was `of_no_use`.
+    /// Records the outcome of a call to `member`, at index `at`. `of_no_use` is the error that requires a
+    /// failover, if any.
     fn note(&self, at: usize, member: &Member<S>, of_no_use: Option<&Status>) {
         let is_silent = of_no_use.is_some_and(|status| to_failure(status).code == ErrorCode::Unavailable);
-        // Written hardly ever: all cores read it.
+        // Write only on a change, because all cores read this flag.
         if member.is_silent() != is_silent {
             member.is_silent.store(is_silent, Ordering::Relaxed);
         }
@@ -167,8 +169,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         }
     }
 
-    /// The member at `at` was of no use. The turn goes to the one that it names as leader, but not to one that did not answer
-    /// either; else to the next; unless somebody has moved on already.
+    /// Fails over from the member at `at`, unless another call already has. Prefers the leader named in
+    /// `status` if that is not known to be unresponsive, and otherwise takes the next member.
     fn leave(&self, at: usize, status: &Status) {
         let named =
             leader_of(status).and_then(|leader| self.place_of(&leader).or_else(|| self.learn(&leader)));
@@ -178,8 +180,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// The leader at `address` stands in no list: it has joined since that was written. Its place, for as long as no
-    /// [`GROUP_LEARNED_MAX`] others came after it, and it does not fall silent while another one leads.
+    /// Adds a leader that is not in the configured list, and returns its index. It is remembered until
+    /// [`GROUP_LEARNED_MAX`] others follow it, or it is unresponsive while another member leads.
     fn learn(&self, address: &str) -> Option<usize> {
         let dial = self.dial.as_ref()?;
         let learned = Member::new(address.to_owned(), dial(address)?);
@@ -197,8 +199,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         self.place_of(address)
     }
 
-    /// The member at `address` has done a call: those that were learned of and are silent have had their time. Should one of them
-    /// lead again, it will be named again.
+    /// Drops unresponsive learned members after the member at `address` has served a call. If one of them
+    /// leads again, a redirect adds it back.
     fn forget_silent(&self, address: &str) {
         if !self.members.load().iter().skip(self.listed).any(|learned| learned.is_silent()) {
             return;
@@ -211,8 +213,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         self.current.store(self.place_of(address).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Calls one member after the other until one does it, round after round for [`GROUP_PATIENCE`]. Only for calls that
-    /// may be made twice: a connection that breaks does not tell whether the call arrived.
+    /// Tries the members in rounds until one serves the call, for up to [`GROUP_PATIENCE`]. The call must be
+    /// idempotent, because a broken connection leaves its outcome unknown.
     async fn ask<R>(&self, call: impl Call<S, R>) -> Reply<R> {
         let began = self.clock.monotonic();
         for round in 1.. {
@@ -229,15 +231,16 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         Err(nobody())
     }
 
-    /// Each member once, until one does it: for those who try again themselves, or want to know how it stands now.
+    /// Makes one round of attempts until a member serves the call. For callers that retry by themselves or
+    /// want the current state.
     async fn ask_round<R>(&self, call: impl Call<S, R>) -> Reply<R> {
         self.ask_round_within(Duration::ZERO, call).await
     }
 
-    /// The same for a call that takes up to `time`, whoever does it.
+    /// Like `ask_round`, for a call that needs up to `time` in addition to the usual timeout.
     async fn ask_round_within<R>(&self, time: Duration, call: impl Call<S, R>) -> Reply<R> {
         let (mut last, mut tries) = (nobody(), 0);
-        // One that is learned of meanwhile has its turn, too.
+        // A leader learned during the round is tried too.
         while tries < self.count() {
             tries += 1;
             match self.ask_current(self.try_time + time, &call).await {
@@ -248,7 +251,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         Err(last)
     }
 
-    /// One try, for calls that must not be repeated here; where it fails, the next call goes to the next member.
+    /// Makes one attempt, for calls that must not be retried here. After a failure, the next call goes to
+    /// another member.
     async fn ask_once<R>(
         &self,
         call: impl for<'m> FnOnce(&'m S) -> BoxFuture<'m, Reply<R>> + Send,
@@ -266,7 +270,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         let member = members.get(at).ok_or_else(nobody)?;
         let call = call(member.service.as_ref());
         let reply = match members.len() {
-            // The only one is waited for: nobody else could do it.
+            // A sole member gets no failover timeout, since there is no alternative.
             1 => call.await,
             _ => match tokio::time::timeout(try_time, call).await {
                 Ok(reply) => reply,
@@ -277,8 +281,9 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         reply
     }
 
-    /// All members at once, for what each of them can do. The newest good answer by `version` of those that come about as soon
-    /// as the first, or what the last one said: one that has just come back may know less than the others.
+    /// Calls all members concurrently, for a call that any member can serve. Returns the reply with the
+    /// highest `version` among those that arrive shortly after the first, because a member that has just
+    /// restarted may be stale. If all fail, returns the last error.
     async fn ask_all<R>(&self, call: impl Call<S, R>, version: impl Fn(&R) -> u64 + Send + Sync) -> Reply<R> {
         let members = self.members.load_full();
         let mut asked: FuturesUnordered<_> =
@@ -314,8 +319,8 @@ fn nobody() -> Status {
     Status::unavailable("no member of the group could do it")
 }
 
-/// Whether another member, or the same one a little later, may do what this one did not. The clock of one may be wrong, so
-/// that it takes nobody's credential.
+/// Whether another member, or the same one later, may succeed. This includes a rejected credential, because a
+/// member with a wrong clock rejects all credentials.
 fn is_elsewhere(status: &Status) -> bool {
     use ErrorCode::{CredentialRefused, NotLeader, Unavailable};
     matches!(to_failure(status).code, NotLeader | Unavailable | CredentialRefused)

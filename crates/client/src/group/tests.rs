@@ -15,7 +15,7 @@ fn group(members: &[Arc<FakeMaster>]) -> (Masters, Arc<ManualClock>) {
     group_of(members, gateway())
 }
 
-/// As `caller` sees it.
+/// Returns a group of `members` that is called as `caller`.
 fn group_of(members: &[Arc<FakeMaster>], caller: Peer) -> (Masters, Arc<ManualClock>) {
     let clock = ManualClock::at(1000);
     let member =
@@ -144,7 +144,7 @@ async fn the_leader_that_is_named_is_asked_next_unless_it_was_silent() {
     assert_eq!(group.current.load(Ordering::SeqCst), 1, "somebody has moved on already");
 }
 
-/// A group with one master in its list, which can reach all that there are.
+/// Returns a group that lists only the first master but can dial all of them.
 fn dialling(members: &[Arc<FakeMaster>]) -> Masters {
     let (mut masters, _) = group(&members[..1]);
     let served: Vec<_> = members.iter().map(FakeMaster::served).collect();
@@ -161,10 +161,10 @@ async fn a_leader_that_is_in_no_list_is_called_and_remembered() {
     *members[0].failure.lock() = Some(ErrorCode::NotLeader);
     *members[0].leader.lock() = Some("master-1:1".into());
     let masters = dialling(&members);
-    // Within one round: a lease is asked for in no more.
+    // `lease_write` makes only one round, so the redirect must be followed within it.
     let lease = masters.lease_write(Request::new(v1::LeaseWriteRequest::default())).await.unwrap();
     assert_eq!(lease.into_inner().volumes[0].volume, 2);
-    // It names the next one, and the one of the list is gone for good.
+    // The learned leader redirects to another, and the listed master is down permanently.
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     *members[1].failure.lock() = Some(ErrorCode::NotLeader);
     *members[1].leader.lock() = Some("master-2:1".into());
@@ -181,17 +181,17 @@ async fn a_leader_that_was_learned_of_goes_when_it_is_silent_and_another_one_lea
     let known =
         || -> Vec<String> { masters.0.members.load().iter().map(|member| member.address.clone()).collect() };
     assert_eq!(first_volume(&masters).await.unwrap(), 2);
-    // While nobody else leads it may be all that is left of the group.
+    // While no other member leads, the learned one is kept: it may be all that remains of the group.
     *members[1].failure.lock() = Some(ErrorCode::Unavailable);
     let lease = || masters.lease_write(Request::new(v1::LeaseWriteRequest::default()));
     assert!(lease().await.is_err());
     assert_eq!(known(), ["master-0:1", "master-1:1"]);
-    // Another one that is in no list comes after it, and keeps its turn although its place changes.
+    // Another unlisted leader replaces it, and stays current although its index changes.
     *members[0].leader.lock() = Some("master-2:1".into());
     assert_eq!(first_volume(&masters).await.unwrap(), 3);
     assert_eq!(known(), ["master-0:1", "master-2:1"]);
     assert_eq!(masters.0.current.load(Ordering::SeqCst), 1);
-    // One of the list stays, whatever it does.
+    // A listed member is never dropped.
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     masters.0.current.store(0, Ordering::SeqCst);
     assert_eq!(first_volume(&masters).await.unwrap(), 3);
@@ -227,7 +227,8 @@ async fn a_map_as_it_stands_comes_from_whoever_has_one() {
         masters.volume_map(Request::new(request))
     };
     assert_eq!(ask().await.unwrap().into_inner().volumes[0].id, 3);
-    // Whoever answers first: one that has just come back does not know the newest volumes yet.
+    // The newest map wins, whichever arrives first. A master that has just restarted may not know the newest
+    // volumes.
     *members[0].failure.lock() = None;
     for (at, id) in [(0, 1), (2, 3)] {
         members[at].version.fetch_add(id.into(), Ordering::SeqCst);

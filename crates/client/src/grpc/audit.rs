@@ -1,4 +1,4 @@
-//! The call of the filer about the audit log.
+//! Filer calls for the audit log.
 
 use hay_common::audit::{Chain, Head, Part, Sealed, Stream};
 use hay_common::error::Failure;

@@ -1,4 +1,4 @@
-//! Calls of the filer about backups.
+//! Filer calls for backups.
 
 use bytes::Bytes;
 use hay_common::error::Failure;

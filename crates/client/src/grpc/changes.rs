@@ -1,4 +1,4 @@
-//! The call of the filer about changes.
+//! Filer calls for the change feed.
 
 use hay_common::error::Failure;
 use hay_common::ids::EntryId;

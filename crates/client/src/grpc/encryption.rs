@@ -1,4 +1,4 @@
-//! Calls of the filer about how contents are kept, and about their keys.
+//! Filer calls for encryption and chunking policies, and for key maintenance.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};

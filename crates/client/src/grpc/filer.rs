@@ -1,4 +1,4 @@
-//! Calls of the filer, and the conversions of its messages.
+//! Core filer calls and the conversions of their messages.
 
 use bytes::Bytes;
 use hay_common::chunking::Chunking;
@@ -22,7 +22,7 @@ use crate::filer::types::{
 use crate::filer::{Original, Ticket};
 use crate::members::{MembersChange, MembersChanged};
 
-/// There is one group for now.
+/// The filers' Raft group. There is only one.
 const GROUP: u32 = 0;
 
 pub(super) fn caller(from: Caller) -> Option<v1::Caller> {
@@ -30,7 +30,7 @@ pub(super) fn caller(from: Caller) -> Option<v1::Caller> {
     Some(v1::Caller { token_hash: Bytes::copy_from_slice(&from.token_hash), group: GROUP, tree })
 }
 
-/// `wants`: something that only administrators may, or also `managers` of their tenant.
+/// `wants` names an action that requires an administrator or, if `managers` is set, a manager of the tenant.
 pub(crate) async fn whoami(
     filer: &DynFiler,
     from: Caller,
@@ -79,7 +79,7 @@ pub(crate) async fn begin(filer: &DynFiler, request: v1::BeginRequest) -> Result
     }
 }
 
-/// One command as it is sent, and sent again.
+/// Builds a command, which every retry sends unchanged.
 pub(crate) fn command(from: Caller, ticket: &Ticket, op: Op) -> v1::Command {
     v1::Command {
         caller: caller(from),
@@ -89,7 +89,7 @@ pub(crate) fn command(from: Caller, ticket: &Ticket, op: Op) -> v1::Command {
     }
 }
 
-/// What came of one command, and up to how many bytes a content may come with one.
+/// Commits one command. Returns its outcome and the filer's staging limit in bytes.
 pub(crate) async fn commit(
     filer: &DynFiler,
     command: v1::Command,
@@ -266,7 +266,8 @@ pub(super) fn manifest_ref(manifest: ManifestRef) -> v1::ManifestRef {
     }
 }
 
-/// `tenant`: the name of whose tree is meant. Gives its id where that is not the caller's own.
+/// Looks up an entry in the tree of `tenant`, if that is not empty. Also returns the tenant's id if it is not
+/// the caller's own.
 pub(crate) async fn resolve(
     filer: &DynFiler,
     from: Caller,
@@ -349,7 +350,7 @@ pub(crate) async fn list(filer: &DynFiler, from: Caller, list: List) -> Result<P
     Ok(Page { entries, more: reply.more })
 }
 
-/// Opens `sessions`; how long they last, in ms, and up to how many bytes a content may come with a command.
+/// Opens `sessions`. Returns their lifetime in ms and the filer's staging limit in bytes.
 pub(crate) async fn open_sessions(filer: &DynFiler, sessions: &[SessionId]) -> Result<(u64, u32), Failure> {
     let request = v1::OpenSessionsRequest { sessions: sessions.iter().map(WireId::to_wire).collect() };
     let reply = filer.open_sessions(Request::new(request)).await.map_err(|status| to_failure(&status))?;

@@ -1,4 +1,4 @@
-//! Calls of the masters, and the conversions of their messages.
+//! Master calls and the conversions of their messages.
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -35,13 +35,14 @@ pub(crate) async fn volume_map(
     ask_map(master, v1::VolumeMapRequest { volumes, after: after.0, limit, ..Default::default() }).await
 }
 
-/// Sealed volumes with ids above `after` that lack copies.
+/// Lists under-replicated sealed volumes with ids above `after`.
 pub(crate) async fn lacking(master: &DynMaster, after: VolumeId, limit: u32) -> Result<VolumePage, Failure> {
     let request = v1::VolumeMapRequest { after: after.0, limit, lacking: true, ..Default::default() };
     ask_map(master, request).await
 }
 
-/// Volumes with ids above `after`: confirmed by a majority of the masters, or as one of them has it.
+/// Lists volumes with ids above `after`. The result is confirmed by a quorum, unless `as_it_stands` allows
+/// any master's local map.
 pub(crate) async fn volume_map_page(
     master: &DynMaster,
     after: VolumeId,
@@ -56,7 +57,7 @@ async fn ask_map(master: &DynMaster, request: v1::VolumeMapRequest) -> Result<Vo
     Ok(page(reply.into_inner())?)
 }
 
-/// Changes of the map until the stream ends or fails.
+/// Streams changes to the volume map until the stream ends or fails.
 pub(crate) async fn watch(
     master: &DynMaster,
     after_version: u64,

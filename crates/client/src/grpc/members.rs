@@ -1,4 +1,4 @@
-//! Conversions of what is told of a group's members.
+//! Wire conversions for Raft group membership.
 
 use hay_common::ids::MemberId;
 use hay_proto::convert::{ConvertError, required};

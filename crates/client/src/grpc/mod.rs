@@ -1,4 +1,4 @@
-//! Where wire types stop: each function takes and gives domain types.
+//! Converts between wire types and domain types, so that the rest of the crate can use domain types.
 
 pub(crate) mod audit;
 pub(crate) mod backups;
@@ -18,7 +18,7 @@ pub(crate) mod volume;
 
 use hay_common::error::{ErrorCode, Failure};
 
-/// The one result of a batch of one.
+/// Extracts the result of a batch with one item.
 fn only<T>(results: Vec<T>, method: &str) -> Result<T, Failure> {
     let count = results.len();
     let mut results = results.into_iter();

@@ -1,4 +1,4 @@
-//! Calls of the filer about shared namespaces.
+//! Filer calls for shared namespaces.
 
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;

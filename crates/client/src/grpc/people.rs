@@ -1,4 +1,4 @@
-//! Calls of the filer about users and groups.
+//! Filer calls for users and groups.
 
 use hay_common::error::Failure;
 use hay_common::identity::Identity;

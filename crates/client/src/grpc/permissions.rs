@@ -1,4 +1,4 @@
-//! Calls of the filer about permissions.
+//! Filer calls for permissions.
 
 use hay_common::error::Failure;
 use hay_common::ids::{PrincipalId, TenantId};

@@ -1,4 +1,4 @@
-//! Calls of the filer about what tenants share.
+//! Filer calls for shares, imports and links.
 
 use bytes::Bytes;
 use hay_common::error::Failure;
@@ -76,7 +76,7 @@ pub(crate) async fn follow(
     Ok((TenantId::from_wire("permissions.tree", &reply.tree)?, text("permissions.path", reply.path)?))
 }
 
-/// What came by an import.
+/// Extracts an import's progress from a command's outcome.
 pub(crate) fn imported(outcome: v1::Outcome) -> Result<Imported, Failure> {
     let imported = required("outcome.imported", outcome.imported)?;
     Ok(Imported {

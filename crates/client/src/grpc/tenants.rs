@@ -1,4 +1,4 @@
-//! Calls of the filer about tenants and their keys.
+//! Filer calls for tenants and their keys.
 
 use bytes::Bytes;
 use hay_common::error::Failure;
@@ -150,7 +150,7 @@ pub(crate) fn administer_op(change: Change, once: Option<Idempotency>) -> Op {
     Op::Administer(v1::Administer { change: Some(change), idempotency_key, idempotency_fingerprint })
 }
 
-/// The id of what a command made.
+/// Returns the id of the object that a command created.
 pub(crate) fn made(outcome: &v1::Outcome) -> Option<[u8; 16]> {
     outcome.made.as_ref().try_into().ok()
 }

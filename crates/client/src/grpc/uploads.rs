@@ -1,4 +1,4 @@
-//! Calls of the filer about uploads that take several requests.
+//! Filer calls for resumable uploads.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};

@@ -1,4 +1,4 @@
-//! Calls of the filer about what tenants use and pay.
+//! Filer calls for usage and charging.
 
 use hay_common::charging::Charging;
 use hay_common::error::{ErrorCode, Failure};

@@ -1,4 +1,4 @@
-//! Calls of the volume service.
+//! Volume server calls and the conversions of their messages.
 
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
@@ -17,7 +17,7 @@ use crate::limits::APPEND_COPIED_BYTES_MAX;
 use crate::replicas::{ListPlace, ListedNeedle, ListedPage};
 use crate::volume::{Chore, ChoreState, ChoreStatus, NeedleRange, Parts, VolumeReport, VolumeServerStatus};
 
-/// What is stored.
+/// A needle to append.
 pub(crate) struct Needle {
     pub key: NeedleKey,
     pub cookie: Cookie,
@@ -48,7 +48,7 @@ fn append_item(target: &LeasedVolume, needle: Needle) -> v1::AppendItem {
     }
 }
 
-/// For each needle whether it is stored.
+/// Appends `needles` in one call and returns a result for each.
 pub(crate) async fn append_batch(
     server: &DynVolume,
     target: &LeasedVolume,
@@ -63,7 +63,7 @@ pub(crate) async fn append_batch(
     for_each(failures.collect(), count, "append_batch")
 }
 
-/// The results of a batch, one for each of its items.
+/// Converts a batch's results, checking that there is one for each item.
 fn for_each(
     failures: Vec<Option<v1::Failure>>,
     items: usize,
@@ -87,7 +87,8 @@ pub(crate) async fn append_stream(
     Ok(())
 }
 
-/// Head, data in parts, end. Without the end the server stores nothing.
+/// Splits a needle into stream messages: head, data parts and end. Without the end, the server stores
+/// nothing.
 fn parts(
     target: &LeasedVolume,
     lease: &Bytes,
@@ -112,7 +113,8 @@ fn parts(
             return is_first.then_some(Part::End(v1::AppendEnd { length, crc32c }));
         }
         let part = data.split_to(data.len().min(APPEND_COPIED_BYTES_MAX));
-        // Now, because it is about to be copied or summed again: then it comes out of the CPU's cache.
+        // Checksum each part just before it is copied or checksummed again, so that it is still in the CPU
+        // cache then.
         crc32c = crc32c_append(crc32c, &part);
         Some(Part::Data(part))
     });
@@ -147,7 +149,8 @@ pub(crate) async fn read_batch(server: &DynVolume, range: NeedleRange) -> Result
 pub(crate) async fn read_stream(server: &DynVolume, range: NeedleRange) -> Result<Parts, Failure> {
     let reply = server.read(Request::new(item(range))).await.map_err(|status| to_failure(&status))?;
     let mut parts = reply.into_inner();
-    // The first part comes once the needle is verified: what fails before it can still be had from elsewhere.
+    // The server sends the first part after verifying the needle. Waiting for it lets the caller retry
+    // earlier failures on another replica.
     let first = match parts.next().await {
         Some(Ok(first)) => first.data,
         Some(Err(status)) => return Err(to_failure(&status)),
@@ -156,8 +159,8 @@ pub(crate) async fn read_stream(server: &DynVolume, range: NeedleRange) -> Resul
     Ok(Box::pin(measured(first, parts, range)))
 }
 
-/// The parts, with an error at the end where they are not together as long as was asked: a stream that was cut can
-/// look like one that ended.
+/// Yields the parts, then an error if their total length differs from the request. An interrupted stream can
+/// look like one that ended normally.
 fn measured(
     first: Bytes,
     parts: BoxStream<v1::ReadPart>,
@@ -190,7 +193,7 @@ fn short(range: NeedleRange, got: u64) -> Failure {
     Failure::new(ErrorCode::Unavailable, text)
 }
 
-/// For each needle whether the server has it no more.
+/// Deletes needles on one server. Returns a result for each, which is `Ok` if the needle is gone.
 pub(crate) async fn delete(
     server: &DynVolume,
     volume: VolumeId,
@@ -203,7 +206,7 @@ pub(crate) async fn delete(
     for_each(failures.collect(), names.len(), "delete_batch")
 }
 
-/// A page of a volume's needles, and which writing of its file it is of.
+/// Returns a page of a volume's needles and the incarnation of the file that they were read from.
 pub(crate) async fn list(
     server: &DynVolume,
     volume: VolumeId,

@@ -1,7 +1,7 @@
-//! The write lease in use: which volumes new needles go to.
+//! Caches the write lease and chooses the volumes for new needles.
 //!
-//! Writers only read it. A task of its own has it renewed, so that no master call stands on the write path; without a
-//! master the old lease goes on: its volumes refuse a stale epoch themselves.
+//! A background task renews the lease, so the write path makes no master call. Without a master the old lease
+//! stays in use, which is safe because replicas reject stale epochs.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,45 +24,45 @@ use super::types::{Writable, WriteLease};
 use crate::grpc::master as grpc;
 use crate::limits::{ADDRESS_AVOIDED, LEASE_AGAIN, LEASE_BELIEVED, LEASE_WAIT};
 
-/// Between tries for a lease while there is none that is good for everything. The last pause is kept up for ever.
+/// Backoff between lease requests while a size class has no usable volume. Retries continue forever.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(50),
     pause_max: Duration::from_millis(500),
 };
 
-/// The lease in use, and what is avoided.
+/// The current lease, and the volumes and servers to avoid.
 pub(crate) struct Leases {
     clock: SharedClock,
     current: ArcSwap<Current>,
-    /// Moves large contents on to the next volume.
+    /// Round-robin counter for large contents.
     turn: AtomicUsize,
-    /// Volumes that could not be written to, and until when. They stay in the lease: while no master grants another, it is all
-    /// that there is, and what was wrong with them may pass.
+    /// Volumes that failed a write, and until when they are skipped. They stay in the lease, because the
+    /// masters may not grant another and the failure may be temporary.
     avoided: ArcSwap<Vec<(VolumeId, Duration)>>,
-    /// What comes last, and until when.
+    /// Deprioritised servers, and until when.
     last: ArcSwap<Vec<(AskedLast, Duration)>>,
-    /// Asks the renewing task to come early.
+    /// Wakes the renewal task early.
     wanted: Notify,
-    /// How many answers the masters have given, good or bad, and the last failure.
+    /// Number of lease requests completed, and the failure of the last one if it failed.
     answers: watch::Sender<(u64, Option<Failure>)>,
 }
 
-/// What others come before, as long as there are any.
+/// A server whose volumes are used only if there is no better choice, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AskedLast {
-    /// A server whose disk is full: no volume with it takes anything.
+    /// Its disk is full, so none of its volumes accepts appends.
     Full(String),
-    /// A server that could not be written to: all volumes with it.
+    /// A write to it failed.
     Server(String),
-    /// A server that may have been silent while others answered: all volumes with it, but less far behind.
+    /// It may have been unresponsive while others answered. This has the smallest penalty.
     Silent(String),
 }
 
 const RANK_FULL: u8 = 3;
 
 impl AskedLast {
-    /// How far behind others it puts a volume; 0 where it does not concern it.
+    /// The penalty for `volume`, or 0 if it has no replica on this server. Lower ranks are preferred.
     fn rank(&self, volume: &LeasedVolume) -> u8 {
         let (address, rank) = match self {
             Self::Full(address) => (address, RANK_FULL),
@@ -72,10 +72,10 @@ impl AskedLast {
         if volume.replicas.contains(address) { rank } else { 0 }
     }
 
-    /// Whether a server that has just done its part in `found` gives it the lie.
+    /// Whether a successful append to `found` clears this suspicion.
     fn is_disproved_by(&self, found: &LeasedVolume) -> bool {
         match self {
-            // Where there was room for one content there may be none for the next.
+            // Space for one content does not imply space for the next.
             Self::Full(_) => false,
             Self::Server(address) | Self::Silent(address) => found.replicas.contains(address),
         }
@@ -86,7 +86,7 @@ impl AskedLast {
 struct Current {
     small: Vec<Writable>,
     large: Vec<Writable>,
-    /// When it was granted.
+    /// Monotonic time at which the lease was received.
     since: Duration,
 }
 
@@ -125,7 +125,7 @@ impl Leases {
         }
     }
 
-    /// A volume for a content of `class`; waits only while there is none.
+    /// Returns a volume for a content of `class`. Waits only if none is usable.
     pub(crate) async fn writable(&self, class: SizeClass) -> Result<Writable, Failure> {
         if let Some(writable) = self.pick(class) {
             return Ok(writable);
@@ -133,17 +133,17 @@ impl Leases {
         let mut answers = self.answers.subscribe();
         let waited = tokio::time::timeout(LEASE_WAIT, async {
             loop {
-                // A class is empty only while the keeping task is at it anyway.
+                // No need to notify the renewal task: it keeps retrying while a class has no volume.
                 if let Some(writable) = self.pick(class) {
                     return Ok(writable);
                 }
-                // That the disks are full is an answer: waiting does not make room.
+                // Full disks are a final answer, since waiting does not free space.
                 if let Some(failure) = &answers.borrow_and_update().1
                     && failure.code == ErrorCode::StorageFull
                 {
                     return Err(failure.clone());
                 }
-                // The sender lives as long as self.
+                // The sender lives as long as `self`.
                 let _ = answers.changed().await;
             }
         });
@@ -158,15 +158,15 @@ impl Leases {
         let usable = self.usable(&current, class);
         let volumes = self.those_first(&usable);
         let place = match class {
-            // Small appends share their syncs, which they can only in one volume: two at a time made batches half as
-            // large and the disk sync twice. The masters begin each lease with another volume.
+            // Small appends share a sync only within one volume. Using two at a time would halve the batches
+            // and double the syncs. The masters spread load by starting each lease with a different volume.
             SizeClass::Small => 0,
             SizeClass::Large => self.turn.fetch_add(1, Ordering::Relaxed) % volumes.len().max(1),
         };
         volumes.get(place).cloned()
     }
 
-    /// The volumes of a class that are not avoided.
+    /// The volumes of `class` that are not being skipped.
     fn usable<'a>(&self, current: &'a Current, class: SizeClass) -> Cow<'a, [Writable]> {
         let avoided = self.avoided.load();
         if avoided.is_empty() {
@@ -178,13 +178,13 @@ impl Leases {
         Cow::Owned(current.of(class).iter().filter(|w| !is_avoided(w)).cloned().collect())
     }
 
-    /// Whether contents of both classes can be written.
+    /// Whether both size classes have a usable volume.
     fn is_whole(&self) -> bool {
         let current = self.current.load();
         [SizeClass::Small, SizeClass::Large].iter().all(|class| !self.usable(&current, *class).is_empty())
     }
 
-    /// The volumes that no others are to come before.
+    /// The volumes with the best (lowest) rank.
     fn those_first<'a>(&self, volumes: &'a [Writable]) -> Cow<'a, [Writable]> {
         let last = self.last.load();
         if last.is_empty() {
@@ -196,7 +196,7 @@ impl Leases {
         Cow::Owned(first.cloned().collect())
     }
 
-    /// Others come before it for a while, where there are any.
+    /// Deprioritises a server for `ADDRESS_AVOIDED`.
     pub(super) fn ask_last(&self, what: AskedLast) {
         let now = self.clock.monotonic();
         let until = now + ADDRESS_AVOIDED;
@@ -207,7 +207,7 @@ impl Leases {
         });
     }
 
-    /// Writes go around a server for a while, where they can.
+    /// Deprioritises a server and requests a new lease.
     pub(crate) fn avoid_server(&self, what: AskedLast) {
         self.ask_last(what);
         self.wanted.notify_one();
@@ -215,8 +215,8 @@ impl Leases {
 
     /// See [`super::MasterClient::passed_over`].
     pub(crate) fn passed_over(&self, silent: &LeasedVolume, found: &LeasedVolume) {
-        // What was held against the servers of the other one is over. While two of three servers are suspected, each volume has
-        // one of them, and none comes before those that are silent.
+        // Clear the suspicion of the servers that just succeeded. Otherwise, with two of three servers
+        // suspected, every volume would have a suspect and none would rank above the unresponsive ones.
         self.last.rcu(|last| {
             let others = last.iter().filter(|(what, _)| !what.is_disproved_by(found));
             others.cloned().collect::<Vec<_>>()
@@ -227,8 +227,8 @@ impl Leases {
 
     /// See [`super::MasterClient::writable_besides`].
     pub(crate) fn besides(&self, class: SizeClass, asked: &[Writable], draw: u32) -> Option<Writable> {
-        // In each volume that is silent at least one server must be to blame. A volume with all of its servers would be
-        // silent too; of the others, the one that meets the fewest suspects.
+        // Each unresponsive volume has at least one faulty server, so a volume that has all its servers would
+        // hang too. Among the others, prefer the one with the fewest suspects.
         let could_fare_better = |other: &&Writable| {
             asked.iter().all(|silent| {
                 let has = |address| other.volume.replicas.contains(address);
@@ -241,22 +241,23 @@ impl Leases {
         };
         let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
         let volumes = self.usable(&current, class);
-        // Those who draw differently spread over what looks the same: one of them finds the way.
+        // The random start spreads writers over equally ranked volumes, so that some of them find a working
+        // one.
         let from = draw as usize % volumes.len().max(1);
         let drawn = volumes.iter().cycle().skip(from).take(volumes.len());
         let other = drawn
             .filter(could_fare_better)
             .min_by_key(|w| (rank(&last, &w.volume, now), suspects(w)))
             .cloned();
-        // The lease may be from a time when there were fewer volumes, or servers.
+        // The lease may predate new volumes or servers.
         if other.is_none() && now.saturating_sub(current.since) >= LEASE_AGAIN {
             self.wanted.notify_one();
         }
         other
     }
 
-    /// Whether there may be room for contents of `class`: not where each volume that is leased has a server that is full. A lease may
-    /// be of a time when there were fewer volumes, or servers: before it is believed, a newer one is asked for.
+    /// Returns false if every leased volume of `class` has a full server. The lease may predate new volumes
+    /// or servers, so an old one is renewed first.
     pub(crate) async fn may_have_room(&self, class: SizeClass) -> bool {
         if self.has_room(class) {
             return true;
@@ -267,26 +268,26 @@ impl Leases {
         }
         let mut answers = self.answers.subscribe();
         self.wanted.notify_one();
-        // Without masters it has to do as it is.
+        // If no master answers, use the current lease.
         let _ = tokio::time::timeout(LEASE_AGAIN, answers.changed()).await;
         self.has_room(class)
     }
 
-    /// Whether the lease has a volume of `class` without a server that is known to be full. One that is avoided counts: what
-    /// was wrong with it may pass before there is room.
+    /// Whether the lease has a volume of `class` with no server known to be full. Skipped volumes count,
+    /// because they may recover before space is freed.
     fn has_room(&self, class: SizeClass) -> bool {
         let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
         current.of(class).iter().any(|w| rank(&last, &w.volume, now) < RANK_FULL)
     }
 
-    /// Gives `volume` out no more for a while.
+    /// Skips `volume` for `VOLUME_AVOIDED` and requests a new lease.
     pub(crate) fn avoid(&self, volume: VolumeId) {
         let now = self.clock.monotonic();
         let until = now + VOLUME_AVOIDED;
         self.avoided.rcu(|avoided| {
             let others = avoided.iter().filter(|(known, until)| now < *until && *known != volume);
             let others: Vec<_> = others.copied().collect();
-            // The latest of too many.
+            // If the list is full, keep the newest entries.
             let skipped = (others.len() + 1).saturating_sub(VOLUMES_AVOIDED_MAX);
             others.into_iter().skip(skipped).chain([(volume, until)]).collect::<Vec<_>>()
         });
@@ -297,14 +298,14 @@ impl Leases {
         let now = self.clock.monotonic();
         let is_over = |avoided: &[(VolumeId, Duration)]| avoided.iter().any(|(_, until)| now >= *until);
         if is_over(&self.avoided.load()) {
-            // Where none is avoided writers look at no clock.
+            // Prune expired entries, so that writers need not read the clock once the list is empty.
             self.avoided
                 .rcu(|avoided| avoided.iter().filter(|(_, until)| now < *until).copied().collect::<Vec<_>>());
         }
         self.avoided.load().iter().map(|(volume, _)| *volume).collect()
     }
 
-    /// Why nothing can be written now.
+    /// Fails with the reason unless both size classes have a usable volume.
     pub(crate) fn ready(&self) -> Result<(), String> {
         if self.is_whole() {
             return Ok(());
@@ -313,7 +314,8 @@ impl Leases {
         Err(last.unwrap_or_else(|| "no write lease for both classes of volumes yet".to_owned()))
     }
 
-    /// Renews the lease for ever: at half its time, at once where it is wanted, again and again where it fails.
+    /// Renews the lease forever: at half its lifetime, immediately on request, and with backoff after a
+    /// failure.
     pub(crate) async fn keep(&self, master: DynMaster, locations: Arc<Locations>, random: SharedRandom) {
         let mut attempt = 0;
         loop {
@@ -328,7 +330,8 @@ impl Leases {
                 }
             };
             if attempt > 0 {
-                // Who waits for one hears of the next answer; asking faster helps nobody.
+                // Ignore early renewal requests here. Waiters see the next reply, and retrying faster would
+                // not help.
                 tokio::time::sleep(pause).await;
             } else {
                 let _ = tokio::time::timeout(pause, self.wanted.notified()).await;
@@ -336,7 +339,7 @@ impl Leases {
         }
     }
 
-    /// Half of the new lease's life, or `None` where it must be tried again soon.
+    /// Requests a lease. Returns half of its lifetime, or `None` if the request must be retried soon.
     async fn renew(&self, master: &DynMaster, locations: &Locations) -> Option<Duration> {
         let avoided = self.avoided();
         let answer = grpc::lease_write(master, avoided).await;
@@ -345,7 +348,7 @@ impl Leases {
                 let half_life = Duration::from_millis(lease.ttl_ms / 2);
                 lease.volumes.iter().for_each(|volume| locations.learn_leased(volume));
                 self.current.store(Arc::new(Current::of_lease(lease, self.clock.monotonic())));
-                // What was avoided while the call was under way is not usable by its answer.
+                // Volumes that failed during the call are still skipped, so the new lease may not be usable.
                 (None, self.is_whole().then_some(half_life))
             }
             Err(failure) => {

@@ -1,8 +1,9 @@
-//! Where volumes are: fetched when first asked for, kept right by the masters' changes, and kept at all until something newer
-//! is known.
+//! Cache of volume locations. Entries are fetched on first use and updated from the masters' change stream.
+//! They are kept until something newer is known.
 //!
-//! An old place is harmless. A needle is named by its content, so whoever has it has the right one, and who has it no more
-//! says so. So while no majority of the masters answers, what is known has to do, and what any of them knows as it stands.
+//! A stale location is harmless. Needles are immutable, so any server that has one has the right data, and a
+//! server that no longer has it reports that. Without a master quorum, readers therefore use the cache or any
+//! master's local map.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,50 +29,51 @@ use crate::limits::{
 use crate::places::Places;
 use crate::tasks::on_its_own;
 
-/// Between tries to watch the map.
+/// Backoff between attempts to watch the volume map.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(50),
     pause_max: Duration::from_secs(5),
 };
 
-/// What is known of one volume.
+/// The cached location of one volume.
 struct Entry {
     places: Places,
-    /// Of the map that said so.
+    /// Version of the map that the entry came from.
     version: u64,
-    /// When it was said.
+    /// Monotonic time at which the entry was received.
     since: Duration,
-    /// There may be something newer.
+    /// The entry may be stale.
     is_doubtful: bool,
 }
 
 #[derive(Default)]
 struct Cache {
     entries: HashMap<VolumeId, Entry>,
-    /// Grows whenever a change came in or all became doubtful: what was fetched before may be older.
+    /// Incremented when a change arrives or all entries are marked stale. A fetch that started earlier may be
+    /// out of date.
     changes: u64,
 }
 
-/// What a reader may do with what is known.
+/// The result of a cache lookup.
 enum Known {
     Good(Places),
-    /// Good, and to be asked for anew beside it.
+    /// Usable, but due for a background refresh.
     Old(Places),
-    /// To be asked for anew first, where somebody can say more.
+    /// Possibly stale. Fetch it first if the masters can confirm it.
     Doubtful(Places),
     Nothing,
 }
 
-/// The places of volumes.
+/// The cache of volume locations.
 pub(crate) struct Locations {
     clock: SharedClock,
     cache: RwLock<Cache>,
-    /// From when on the masters are asked to confirm what they say: not while none of them tells of changes, and not for a
-    /// while after they could not.
+    /// Monotonic time from which confirmed locations are requested. It is `Duration::MAX` while the change
+    /// stream is down, and is pushed back after a confirmation fails.
     pub(super) confirms_from: parking_lot::Mutex<Duration>,
-    /// Held while places are fetched: one call for all who miss the same. In it when nobody answered last, and why: those who
-    /// waited meanwhile share it.
+    /// Held during a fetch, so that concurrent misses share one call. Stores the last failure and its time,
+    /// so that callers who were already waiting share that too.
     fetching: Mutex<Option<(Duration, Failure)>>,
     is_refreshing: AtomicBool,
 }
@@ -87,7 +89,7 @@ impl Locations {
         }
     }
 
-    /// Where `volume` is.
+    /// Returns the locations of `volume`.
     pub(crate) async fn locate(
         self: &Arc<Self>,
         master: &DynMaster,
@@ -102,7 +104,8 @@ impl Locations {
             Known::Doubtful(places) if !self.may_confirm() => return Ok(places),
             Known::Doubtful(_) | Known::Nothing => {}
         }
-        // Who has the lock, or is given it next, must get on whatever becomes of the reader.
+        // Fetch in a separate task, so that the lock's holder makes progress even if its reader stalls or is
+        // dropped.
         let (own, master, asked) = (self.clone(), master.clone(), self.clock.monotonic());
         let found = on_its_own(async move { own.fetch_once(&master, volume, asked).await }).await?;
         found.filter(|places| !places.is_empty()).ok_or_else(|| {
@@ -113,7 +116,8 @@ impl Locations {
         })
     }
 
-    /// Has `volume` fetched, unless that was done for somebody else since it was `asked` for. Where it fails, what is known has to do.
+    /// Fetches `volume`, unless another caller has done so since the time `asked`. Falls back to the cached
+    /// entry if the fetch fails.
     async fn fetch_once(
         &self,
         master: &DynMaster,
@@ -153,8 +157,8 @@ impl Locations {
         self.clock.monotonic() >= *self.confirms_from.lock()
     }
 
-    /// Has what the masters say of `volume`, and of those after it, brought. Confirmed where that is possible in time, else as
-    /// any master has it. `None`: they know of no such volume.
+    /// Fetches the locations of `volume` and the volumes after it. Uses a confirmed map if one arrives in
+    /// time, and otherwise any master's local map. Returns `None` for an unknown volume.
     async fn fetch(&self, master: &DynMaster, volume: VolumeId) -> Result<Option<Places>, Failure> {
         if self.may_confirm() {
             match self.confirmed(master, volume).await {
@@ -187,13 +191,13 @@ impl Locations {
         as_it_stands: bool,
     ) -> Result<Option<Places>, Failure> {
         let changes = self.cache.read().changes;
-        // Its neighbours come with it: volumes that were written together are read together.
+        // Prefetch the following volumes, since volumes that were written together are read together.
         let before = VolumeId(volume.0.saturating_sub(1));
         let page = grpc::volume_map_page(master, before, LOCATIONS_PER_FETCH, as_it_stands).await?;
         let found = page.volumes.iter().find(|info| info.id == volume).map(VolumeInfo::places);
         let since = self.clock.monotonic();
         let mut cache = self.cache.write();
-        // What may not be the newest does not replace what is newer, and is asked for again.
+        // A possibly stale reply does not replace newer entries, and is marked to be fetched again.
         let is_newest = !as_it_stands && cache.changes == changes;
         if is_newest && found.is_none() {
             cache.entries.remove(&volume);
@@ -208,7 +212,7 @@ impl Locations {
         Ok(found)
     }
 
-    /// Asks for what is old, beside the reader who met it; one question at a time.
+    /// Refreshes an old entry in the background. Only one refresh runs at a time.
     fn refresh(self: &Arc<Self>, master: &DynMaster, volume: VolumeId) {
         if self.is_refreshing.swap(true, Ordering::AcqRel) {
             return;
@@ -222,17 +226,18 @@ impl Locations {
         });
     }
 
-    /// The replicas that came with a lease.
+    /// Caches the replica addresses from a lease.
     pub(crate) fn learn_leased(&self, leased: &LeasedVolume) {
         let since = self.clock.monotonic();
         let mut cache = self.cache.write();
-        // A lease says nothing of the map's version; members change only once nobody leases the volume any more.
+        // A lease has no map version. Its addresses are current, because members change only when the volume
+        // is no longer leased.
         let version = cache.entries.get(&leased.volume).map_or(0, |known| known.version);
         let places = Places::from(&leased.replicas);
         cache.insert(leased.volume, Entry { places, version, since, is_doubtful: false });
     }
 
-    /// Has `volume` asked for anew the next time. What is known of it stays until something newer is.
+    /// Marks `volume` to be fetched again on next use. The entry stays until something newer is known.
     pub(crate) fn forget(&self, volume: VolumeId) {
         if let Some(known) = self.cache.write().entries.get_mut(&volume) {
             known.is_doubtful = true;
@@ -245,7 +250,7 @@ impl Locations {
         cache.changes += 1;
     }
 
-    /// Takes changes in: only of what is known, the rest is fetched when it is asked for.
+    /// Applies changes to cached entries. Other volumes are fetched on demand.
     fn change(&self, page: VolumePage) {
         let since = self.clock.monotonic();
         let mut cache = self.cache.write();
@@ -258,7 +263,8 @@ impl Locations {
         }
     }
 
-    /// Follows the masters' changes for ever. Whatever was missed while nobody listened is doubted, not guessed.
+    /// Follows the masters' change stream forever. Each reconnect marks all entries as possibly stale, since
+    /// changes may have been missed.
     pub(crate) async fn follow(&self, master: DynMaster, random: SharedRandom) {
         let mut version = 0;
         let mut attempt = 0;
@@ -283,7 +289,7 @@ impl Locations {
                             }
                         }
                     }
-                    // Who told of them leads no more, or is gone.
+                    // The master that sent the changes is down or no longer leads.
                     *self.confirms_from.lock() = Duration::MAX;
                 }
                 Err(failure) => tracing::debug!(message = failure.message, "the volume map can't be watched"),

@@ -1,4 +1,4 @@
-//! The masters as their clients need them: a write lease that is always there, the places of volumes, status.
+//! Client of the masters: a cached write lease, cached volume locations, status and administration.
 
 mod lease;
 mod locations;
@@ -22,7 +22,7 @@ use locations::Locations;
 
 pub use types::*;
 
-/// A client of the masters. Cheap to clone; its background tasks end with its last clone, or by
+/// A client of the masters. Cheap to clone. Its background tasks stop when the last clone is dropped, or on
 /// [`MasterClient::shutdown`].
 #[derive(Clone)]
 pub struct MasterClient(Arc<Inner>);
@@ -35,7 +35,8 @@ struct Inner {
 }
 
 impl MasterClient {
-    /// Over `master`. Starts the tasks that keep the write lease and follow the volume map; within a tokio runtime.
+    /// Creates a client and starts the tasks that renew the write lease and follow the volume map. Requires a
+    /// tokio runtime.
     pub fn start(master: DynMaster, clock: SharedClock, random: SharedRandom) -> Self {
         let leases = Arc::new(Leases::new(clock.clone()));
         let locations = Arc::new(Locations::new(clock));
@@ -48,58 +49,58 @@ impl MasterClient {
         Self(Arc::new(Inner { master, leases, locations, tasks: tokio::sync::Mutex::new(tasks) }))
     }
 
-    /// A volume to append a content of `class` to. Calls no master; where there is no lease at all it waits a while
-    /// for the one that is under way.
+    /// Returns a volume for a content of `class`, without calling a master. If none is usable, waits a
+    /// limited time for the next lease.
     pub async fn writable(&self, class: SizeClass) -> Result<Writable, Failure> {
         self.0.leases.writable(class).await
     }
 
-    /// Another volume for what those that were `asked` are silent about: one that has as few servers as can be in common with
-    /// them, and among equals the one that a random `draw` falls on. `None` where the lease has none that could fare better;
-    /// a newer one, which may, is asked for. Waits for nothing.
+    /// Picks a volume for hedging an append that the volumes in `asked` have not answered. It shares as few
+    /// servers with them as possible, and the random `draw` breaks ties. Returns `None` if the lease has no
+    /// better candidate, and then requests a newer lease. Never waits.
     pub fn writable_besides(&self, class: SizeClass, asked: &[Writable], draw: u32) -> Option<Writable> {
         self.0.leases.besides(class, asked, draw)
     }
 
-    /// The volume `silent` said nothing while `found`, which was asked later, took a content: those of its servers that the
-    /// other does not have are asked last for a while, and those of the other no more.
+    /// Records that a hedge on `found` succeeded while `silent` had not answered. Servers that only `silent`
+    /// has are deprioritised for a while, and the servers of `found` are cleared.
     pub fn passed_over(&self, silent: &LeasedVolume, found: &LeasedVolume) {
         self.0.leases.passed_over(silent, found);
     }
 
-    /// `volume` could not be appended to: it is not given out for a while, and other volumes are asked for.
+    /// Records a failed append to `volume`. It is skipped for a while, and a new lease is requested.
     pub fn avoid(&self, volume: VolumeId) {
         self.0.leases.avoid(volume);
     }
 
-    /// The server at `address` could not be written to: volumes without it come first for a while.
+    /// Records a failed write to the server at `address`. Volumes without it are preferred for a while.
     pub fn avoid_server(&self, address: &str) {
         self.0.leases.avoid_server(AskedLast::Server(address.to_owned()));
     }
 
-    /// The disk of the server at `address` is full: volumes without it come first for a while, even those that could not be
-    /// written to.
+    /// Records that the server at `address` has a full disk. Volumes without it are preferred for a while,
+    /// even those on servers that failed a write.
     pub fn avoid_full_server(&self, address: &str) {
         self.0.leases.avoid_server(AskedLast::Full(address.to_owned()));
     }
 
-    /// Whether there may be room for contents of `class`: not where each volume that is leased is on a server that is full.
+    /// Returns false if every leased volume of `class` has a replica on a full server.
     pub async fn may_have_room(&self, class: SizeClass) -> bool {
         self.0.leases.may_have_room(class).await
     }
 
-    /// Begins to bring a sealed volume back to its number of copies, or with `dry_run` says what would be done.
+    /// Starts restoring a sealed volume's replica count. With `dry_run`, only returns the plan.
     pub async fn repair_volume(&self, id: VolumeId, dry_run: bool) -> Result<RepairPlan, Failure> {
         grpc::repair_volume(&self.0.master, id, (dry_run, false), String::new()).await
     }
 
-    /// Ends the repair of a volume that is under way, or with `dry_run` says what that would do.
+    /// Cancels a volume's running repair. With `dry_run`, only reports the effect.
     pub async fn give_up_repair(&self, id: VolumeId, dry_run: bool) -> Result<RepairPlan, Failure> {
         grpc::repair_volume(&self.0.master, id, (dry_run, true), String::new()).await
     }
 
-    /// As [`MasterClient::repair_volume`], where the server that `lost` names by its id or its address is lost for good: its copy is given up even if
-    /// it may have had what no other has.
+    /// Like [`MasterClient::repair_volume`], but treats the server `lost` (an id or address) as permanently
+    /// lost. Its replica is abandoned even if it may hold needles that no other has.
     pub async fn repair_without(
         &self,
         id: VolumeId,
@@ -109,19 +110,19 @@ impl MasterClient {
         grpc::repair_volume(&self.0.master, id, (dry_run, false), lost.to_owned()).await
     }
 
-    /// Makes further writable volumes of a class: all or none.
+    /// Creates `count` additional writable volumes of `class`, either all or none.
     pub async fn create_volumes(&self, class: SizeClass, count: u32) -> Result<Vec<VolumeInfo>, Failure> {
         grpc::create_volumes(&self.0.master, class, count).await
     }
 
-    /// Seals a volume for good, or with `dry_run` says whether it could be done. One that waits for some of its servers is still
-    /// writable.
+    /// Permanently seals a volume. With `dry_run`, only checks that it could. The returned volume is still
+    /// writable if some of its servers have not replied yet.
     pub async fn seal_volume(&self, id: VolumeId, dry_run: bool) -> Result<VolumeInfo, Failure> {
         grpc::seal_volume(&self.0.master, id, dry_run).await
     }
 
-    /// Gives a master that follows a vote, or takes one out of the group; with `dry_run` says what that would do. `name` is an
-    /// id or an address.
+    /// Promotes a learner to voter, or removes a master from the Raft group. `name` is an id or an address.
+    /// With `dry_run`, only reports the effect.
     pub async fn change_masters(
         &self,
         name: &str,
@@ -131,46 +132,47 @@ impl MasterClient {
         grpc::change_masters(&self.0.master, name, change, dry_run).await
     }
 
-    /// Takes a volume server that is gone for good out of the registry, or with `dry_run` only says which it is: its id and its
-    /// address. `name` is either.
+    /// Unregisters a volume server that is permanently gone, and returns its id and address. `name` is either
+    /// of those. With `dry_run`, only looks the server up.
     pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<(NodeId, String), Failure> {
         grpc::forget_server(&self.0.master, name, dry_run).await
     }
 
-    /// Enters the volumes in the map that volume servers have and the masters know nothing of, or with `dry_run` says which those are. With `merge`
-    /// instead: what servers hold under the numbers of volumes of which they are no members becomes a part of those.
+    /// Adds volumes to the map that volume servers hold but the masters do not know. With `merge`, instead
+    /// merges replicas that non-members hold under the ids of known volumes. With `dry_run`, only reports the
+    /// volumes.
     pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<AdoptedVolumes, Failure> {
         grpc::adopt_volumes(&self.0.master, dry_run, merge).await
     }
 
-    /// Where `volume` can be read. While no majority of the masters answers, this may be out of date, which harms nobody: a
-    /// needle is named by its content.
+    /// Returns the servers from which `volume` can be read. Without a master quorum the result may be stale,
+    /// which is harmless because needles are immutable.
     pub async fn locate(&self, volume: VolumeId) -> Result<Places, Failure> {
         self.0.locations.locate(&self.0.master, volume).await
     }
 
-    /// What is known of `volume`'s places seems wrong: they are asked for anew the next time. Where nobody can say more, they
-    /// are what they were.
+    /// Marks the cached locations of `volume` as suspect, so that the next use fetches them again. They are
+    /// kept if that fetch fails.
     pub fn forget(&self, volume: VolumeId) {
         self.0.locations.forget(volume);
     }
 
-    /// How the cluster is.
+    /// Returns the cluster's status.
     pub async fn cluster_status(&self) -> Result<ClusterStatus, Failure> {
         grpc::cluster_status(&self.0.master).await
     }
 
-    /// Up to `limit` volumes of the map with ids above `after`.
+    /// Lists up to `limit` volumes with ids above `after`.
     pub async fn volumes(&self, after: VolumeId, limit: u32) -> Result<VolumePage, Failure> {
         grpc::volume_map(&self.0.master, Vec::new(), after, limit).await
     }
 
-    /// Up to `limit` sealed volumes with ids above `after` that lack copies.
+    /// Lists up to `limit` under-replicated sealed volumes with ids above `after`.
     pub async fn volumes_lacking(&self, after: VolumeId, limit: u32) -> Result<VolumePage, Failure> {
         grpc::lacking(&self.0.master, after, limit).await
     }
 
-    /// One volume of the map.
+    /// Returns one volume's record from the map.
     pub async fn volume(&self, id: VolumeId) -> Result<VolumeInfo, Failure> {
         let page = grpc::volume_map(&self.0.master, vec![id], VolumeId(0), 1).await?;
         page.volumes.into_iter().find(|info| info.id == id).ok_or_else(|| {
@@ -178,12 +180,12 @@ impl MasterClient {
         })
     }
 
-    /// Whether contents of both classes can be written; else why not.
+    /// Fails with the reason unless contents of both size classes can be written.
     pub fn ready(&self) -> Result<(), String> {
         self.0.leases.ready()
     }
 
-    /// Ends the background tasks. What was leased can still be used.
+    /// Stops the background tasks. The current lease stays usable.
     pub async fn shutdown(&self) {
         self.0.tasks.lock().await.shutdown().await;
     }

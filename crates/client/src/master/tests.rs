@@ -16,11 +16,11 @@ fn start(master: &Arc<FakeMaster>) -> (MasterClient, Arc<ManualClock>) {
 
 async fn watched(master: &FakeMaster, times: usize) {
     until("the watch", || master.watchers.load(Ordering::SeqCst) >= times).await;
-    // The stream is there; the client has begun to follow it at its next turn.
+    // The stream is open. Give the client's task time to start following it.
     tokio::time::sleep(Duration::from_millis(20)).await;
 }
 
-/// The likeliest place of a volume.
+/// Returns the preferred address of a volume.
 async fn place(client: &MasterClient, volume: u32) -> String {
     client.locate(VolumeId(volume)).await.unwrap().all()[0].clone()
 }
@@ -98,7 +98,7 @@ async fn an_avoided_volume_comes_back_only_after_a_while() {
     }
     until("a lease without it", || master.leases.load(Ordering::SeqCst) > 1).await;
     client.avoid(VolumeId(4));
-    // All are avoided: a new volume is what helps.
+    // All volumes are skipped, so the writer waits for a new one.
     let waiting = {
         let client = client.clone();
         tokio::spawn(async move { id(&client, SizeClass::Small).await })
@@ -108,7 +108,7 @@ async fn an_avoided_volume_comes_back_only_after_a_while() {
     assert_eq!(waiting.await.unwrap(), 6);
 
     clock.advance(VOLUME_AVOIDED);
-    // Anything that has the lease renewed.
+    // Trigger a lease renewal.
     client.avoid(VolumeId(6));
     let mut given = Vec::new();
     for _ in 0..20 {
@@ -140,7 +140,7 @@ async fn whoever_asks_for_a_place_and_is_left_alone_keeps_it_from_nobody() {
     id(&client, SizeClass::Small).await;
     watched(&master, 1).await;
     client.forget(VolumeId(12));
-    // One that asks the masters, and one that is to be next: neither is polled again.
+    // One lookup starts a fetch and another queues behind it. Neither is polled again.
     let mut left_alone = [(); 2].map(|()| Box::pin(client.locate(VolumeId(12))));
     for asking in &mut left_alone {
         assert!(futures::poll!(asking).is_pending());
@@ -162,7 +162,7 @@ async fn changes_are_pushed_and_nothing_old_survives_a_broken_watch() {
     assert_eq!(place(&client, 3).await, "moved-3:1");
     assert_eq!(master.fetches.load(Ordering::SeqCst), fetches);
 
-    // Moved while nobody listens.
+    // The volume moves while the watch is down.
     master.cut_watches();
     master.volumes.lock().insert(3, "elsewhere:1".to_owned());
     watched(&master, 2).await;
@@ -270,7 +270,7 @@ async fn who_starts_without_a_majority_reads_by_the_map_of_any_master() {
     assert_eq!(master.fetches.load(Ordering::SeqCst), 1, "what is known has to do");
     let unknown = client.locate(VolumeId(99)).await.unwrap_err();
     assert_eq!(unknown.code, ErrorCode::VolumeNotFound);
-    // A majority is there again.
+    // The quorum is restored.
     master.volumes.lock().insert(12, "elsewhere:1".to_owned());
     master.is_alone.store(false, Ordering::SeqCst);
     watched(&master, 1).await;
@@ -284,7 +284,7 @@ async fn what_is_known_stays_until_something_newer_is() {
     watched(&master, 1).await;
     client.forget(VolumeId(3));
     assert_eq!(place(&client, 3).await, "here:1");
-    // A leader came and went: everything is doubtful.
+    // A leader change marks all entries as possibly stale.
     master.cut_watches();
     watched(&master, 2).await;
     master.is_alone.store(true, Ordering::SeqCst);
@@ -294,7 +294,7 @@ async fn what_is_known_stays_until_something_newer_is() {
     let fetches = master.fetches.load(Ordering::SeqCst);
     for _ in 0..3 {
         assert_eq!(place(&client, 3).await, "here:1");
-        // One read that failed makes no volume unreadable.
+        // A failed read must not make the volume unreadable.
         client.forget(VolumeId(3));
     }
     assert_eq!(master.fetches.load(Ordering::SeqCst), fetches);
@@ -305,7 +305,7 @@ async fn a_leader_that_falls_silent_is_not_waited_for_again_and_again() {
     let master = FakeMaster::new([3]);
     let (client, clock) = start(&master);
     watched(&master, 1).await;
-    // Paused, its stream of changes is open yet.
+    // The leader is paused, but its change stream is still open.
     master.is_alone.store(true, Ordering::SeqCst);
     for _ in 0..100 {
         client.forget(VolumeId(3));
@@ -342,7 +342,7 @@ async fn what_is_old_is_asked_for_beside_the_reader() {
     let (client, clock) = start(&master);
     watched(&master, 1).await;
     assert_eq!(place(&client, 3).await, "here:1");
-    // Not told of: that a server died or came back is no change of the map.
+    // No change is sent, as when a server fails or returns, which does not change the map.
     master.volumes.lock().insert(3, "elsewhere:1".to_owned());
     clock.advance(LOCATIONS_KEPT + Duration::from_millis(1));
     assert_eq!(place(&client, 3).await, "here:1", "no reader waits for it");

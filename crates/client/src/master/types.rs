@@ -1,4 +1,4 @@
-//! What the masters answer, in domain types.
+//! The masters' replies, as domain types.
 
 use std::sync::Arc;
 
@@ -9,80 +9,71 @@ use hay_common::model::{LeasedVolume, SizeClass, VolumeState};
 use crate::members::GroupMember;
 use crate::places::Places;
 
-/// A volume to append to, and the token that allows it.
+/// A volume to append to, and the token that authorises appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Writable {
-    /// The volume.
     pub volume: Arc<LeasedVolume>,
     /// The write lease's token, to be sent with the append.
     pub token: Bytes,
 }
 
-/// A write lease as it was granted.
+/// A write lease, as granted by the masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteLease {
-    /// Volumes of both classes.
+    /// Volumes of both size classes.
     pub volumes: Vec<LeasedVolume>,
-    /// Signed over volumes and epochs.
+    /// Signed token that covers the volumes and their epochs.
     pub token: Bytes,
-    /// How long until another should be had, in ms.
+    /// Time until the lease should be replaced.
     pub ttl_ms: u64,
 }
 
 /// One replica of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeMember {
-    /// The server.
     pub node: NodeId,
-    /// Where it answers.
     pub address: String,
-    /// It is being filled: counts for nothing yet.
+    /// The replica is still being copied, so it counts for neither reads nor redundancy.
     pub filling: bool,
-    /// It was heard of lately.
+    /// The server has sent a heartbeat recently.
     pub alive: bool,
-    /// It may lack needles.
+    /// The replica may be missing needles.
     pub incomplete: bool,
-    /// It is being completed, or written anew, where it is, and still read from.
+    /// The replica is being completed or rebuilt in place. It still serves reads.
     pub completing: bool,
-    /// What is wrong with its copy, for people; empty where nothing is.
+    /// Human-readable problem with the replica. Empty if it is healthy.
     pub problem: String,
-    /// Needles that are damaged there and not deleted.
+    /// Number of damaged, undeleted needles in the replica.
     pub damaged: u32,
-    /// When all of its copy was last read through, in milliseconds since 1970; 0: never.
+    /// When the replica was last fully scrubbed, in milliseconds since the Unix epoch. 0 if never.
     pub scrubbed_ms: u64,
-    /// It holds other needles than the largest copy.
+    /// The replica's needles differ from those of the largest replica.
     pub differs: bool,
 }
 
 /// One volume in the masters' map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeInfo {
-    /// Which.
     pub id: VolumeId,
-    /// Its epoch.
     pub epoch: Epoch,
-    /// What it is for.
     pub class: SizeClass,
-    /// Whether it takes appends.
     pub state: VolumeState,
-    /// Its replicas, the primary first.
+    /// The replicas, primary first.
     pub members: Vec<VolumeMember>,
     /// Bytes in use, as last reported.
     pub size_bytes: u64,
-    /// Needles, as last reported.
+    /// Number of needles, as last reported.
     pub needles: u64,
-    /// Bytes that nothing refers to, as last reported.
+    /// Bytes that compaction could reclaim, as last reported.
     pub garbage_bytes: u64,
-    /// Its collection.
     pub collection: String,
-    /// Its tier.
     pub tier: String,
-    /// Why a server holds it read-only.
+    /// Why a server has made its replica read-only, if one has.
     pub read_only_reason: Option<String>,
 }
 
 impl VolumeInfo {
-    /// Where it can be read.
+    /// Returns the addresses of the readable replicas, live servers first.
     pub fn places(&self) -> Places {
         let whole = self.members.iter().filter(|member| !member.filling);
         let (living, dead): (Vec<_>, Vec<_>) = whole.partition(|member| member.alive);
@@ -92,151 +83,134 @@ impl VolumeInfo {
     }
 }
 
-/// A server that is, or would be, filled with a volume.
+/// A running or planned copy of a volume's needles to the server `target`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairStep {
-    /// Which.
     pub target: NodeId,
-    /// Where it answers.
     pub address: String,
-    /// The member whose place it takes.
+    /// The member that the target replaces.
     pub replaces: Option<NodeId>,
-    /// It was under way already.
+    /// The step was already running.
     pub running: bool,
-    /// It has a copy, or should have: that is completed, or written anew.
+    /// The target is already a member, and its replica is completed or rebuilt.
     pub in_place: bool,
-    /// What has kept it from its end so far; empty where nothing has.
+    /// Why the step has not finished. Empty if there was no error.
     pub problem: String,
 }
 
-/// A fill that is given up.
+/// A cancelled repair step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairCancelled {
-    /// Whose.
     pub target: NodeId,
-    /// Where it answers.
     pub address: String,
-    /// Why, for people.
+    /// Human-readable reason.
     pub reason: String,
-    /// Its copy stays one of the volume's.
+    /// The target remains a member of the volume.
     pub stays: bool,
 }
 
-/// What a repair does.
+/// The steps of a volume's repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairPlan {
-    /// Who is filled; none where nothing is lacking.
+    /// Empty if the volume needs no repair.
     pub steps: Vec<RepairStep>,
-    /// What is given up first.
+    /// Steps that are cancelled first.
     pub cancelled: Vec<RepairCancelled>,
-    /// Whole copies now.
+    /// Current number of complete replicas.
     pub whole: u32,
-    /// How many there should be.
+    /// Desired number of replicas.
     pub wanted: u32,
-    /// Every copy that is there may lack needles: they complete each other, and what all have lost nobody knows.
+    /// Every available replica may be missing needles. They copy from each other, but needles that all of
+    /// them lost cannot be detected.
     pub unsure: bool,
 }
 
-/// Volumes that servers have and the masters knew nothing of.
+/// The result of adopting volumes that servers hold but the masters did not know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdoptedVolumes {
-    /// How many are entered in the map.
+    /// Number of volumes added to the map.
     pub volumes: u32,
-    /// The first of them.
+    /// The first few of their ids.
     pub first: Vec<VolumeId>,
-    /// Needles in all of them.
+    /// Total number of needles in them.
     pub needles: u64,
-    /// Bytes of one copy of each.
+    /// Their total size, counting one replica of each.
     pub size_bytes: u64,
-    /// Those with fewer copies than they should have.
+    /// Number of adopted volumes that are under-replicated.
     pub lacking: u32,
-    /// How many are left alone.
+    /// Number of skipped volumes.
     pub left: u32,
-    /// The first of them, each with the reason.
+    /// The first few skipped volumes, each with the reason.
     pub left_first: Vec<(VolumeId, String)>,
-    /// More are entered when asked again.
+    /// Another call would adopt more volumes.
     pub more: bool,
-    /// Volume servers that have said what they have.
+    /// Number of volume servers that have reported their volumes.
     pub servers: u32,
-    /// Where those are that are known and not heard.
+    /// Addresses of registered servers that are not reporting.
     pub silent: Vec<String>,
 }
 
-/// Some volumes of the map, in the order of their ids.
+/// A page of the volume map, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumePage {
-    /// The volumes.
     pub volumes: Vec<VolumeInfo>,
-    /// Whether there are further ones.
+    /// Whether more pages follow.
     pub more: bool,
-    /// The map's version.
     pub version: u64,
-    /// The highest id that a volume was ever given; 0 where the masters know nothing of one that was asked for.
+    /// The highest volume id ever assigned. 0 if the request named an id that the masters know nothing about.
     pub last_given: VolumeId,
 }
 
 /// One volume server as the masters see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// The server.
     pub node: NodeId,
-    /// Where it answers.
     pub address: String,
-    /// Its rack.
     pub rack: String,
-    /// Its zone.
     pub zone: String,
-    /// Its tier.
     pub tier: String,
-    /// It was heard of lately.
+    /// The server has sent a heartbeat recently.
     pub alive: bool,
-    /// When, in ms before now.
+    /// Time since its last heartbeat.
     pub last_heard_ms_ago: u64,
-    /// Bytes free, its reserve included.
+    /// Free disk space, including the reserve.
     pub free_bytes: u64,
-    /// Bytes that it leaves free.
+    /// Space that the server keeps free.
     pub reserve_bytes: u64,
-    /// Bytes in all.
     pub total_bytes: u64,
-    /// Its volumes.
+    /// Number of volumes on the server.
     pub volumes: u32,
-    /// Why it gets no new ones.
+    /// Why the server gets no new volumes, if it is ineligible.
     pub no_new_volumes: Option<String>,
 }
 
-/// How the cluster is.
+/// The cluster's status, as one master reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterStatus {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// The masters.
     pub masters: Vec<GroupMember>,
     /// The volume servers.
     pub nodes: Vec<NodeStatus>,
-    /// Volumes that take appends.
     pub volumes_writable: u32,
-    /// Volumes that take none.
     pub volumes_sealed: u32,
-    /// Volumes that are not there yet.
     pub volumes_creating: u32,
-    /// The Raft term.
     pub raft_term: u64,
     /// The last applied log index.
     pub raft_applied: u64,
     /// `sync` or `async`.
     pub durability: String,
-    /// Why no lease can be granted.
+    /// Why no write lease can be granted, if that is so.
     pub not_ready: Option<String>,
-    /// The master that answered does not lead: what it says of volume servers is nothing but their names.
+    /// The responding master is not the leader, so it knows only the identities of the volume servers.
     pub servers_unknown: bool,
-    /// What keeps that master from its work.
+    /// Why the responding master cannot work, if it cannot.
     pub masters_problem: Option<String>,
-    /// Servers that hold a new volume.
+    /// Replica count of new volumes.
     pub replicas: u32,
-    /// Sealed volumes that lack copies.
+    /// Number of under-replicated sealed volumes.
     pub volumes_lacking: u32,
-    /// The first of them.
+    /// The first few of their ids.
     pub lacking: Vec<VolumeId>,
-    /// What an operator should look at, for people.
+    /// Human-readable warnings for the operator.
     pub warnings: Vec<String>,
 }

@@ -18,28 +18,28 @@ use hay_proto::v1::{
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
-/// What becomes of a commit that comes in.
+/// A fault to inject into a commit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fate {
-    /// Applied, and its answer lost on the way.
+    /// The command is applied, but its reply is lost.
     AnswerLost,
-    /// Lost on the way there.
+    /// The request is lost.
     Lost,
-    /// Refused for good.
+    /// The command is rejected with this code.
     Refused(ErrorCode),
 }
 
-/// Applies each command once for its session and sequence.
+/// A fake filer that applies each command once per session and sequence number.
 pub(crate) struct FakeFiler {
     pub ttl_ms: AtomicU64,
     pub sessions: Mutex<HashSet<Bytes>>,
     pub grants: AtomicUsize,
     answers: Mutex<HashMap<(Bytes, u64), Outcome>>,
-    /// Paths in the order in which they were really applied.
+    /// The paths of the applied commands, in order.
     pub applied: Mutex<Vec<Bytes>>,
-    /// Of the next commits, in turn.
+    /// Faults for the next commits, in order.
     pub fates: Mutex<VecDeque<Fate>>,
-    /// What every other call answers.
+    /// The error that all calls other than commits return.
     pub failure: Mutex<Option<ErrorCode>>,
     pub calls: AtomicUsize,
     pub stage_bytes_max: AtomicU32,
@@ -198,7 +198,7 @@ impl Filer for FakeFiler {
         request: Request<OpenSessionsRequest>,
     ) -> Result<Response<OpenSessionsReply>, Status> {
         self.called()?;
-        // Others may come in meanwhile.
+        // Let concurrent callers interleave.
         tokio::task::yield_now().await;
         self.grants.fetch_add(1, Ordering::SeqCst);
         self.sessions.lock().extend(request.into_inner().sessions);

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tonic::{Request, Response, Status, Streaming};
 
-/// A volume map: each volume with its servers, commas between them; even ids for small contents.
+/// A fake master. `volumes` maps each id to its comma-separated addresses. Even ids are for small contents.
 pub(crate) struct FakeMaster {
     pub volumes: Mutex<BTreeMap<u32, String>>,
     pub ttl_ms: AtomicU64,
@@ -26,17 +26,17 @@ pub(crate) struct FakeMaster {
     pub fetches: AtomicUsize,
     pub watchers: AtomicUsize,
     pub failure: Mutex<Option<ErrorCode>>,
-    /// Whom it names as leader with a failure.
+    /// The leader to name in a failure.
     pub leader: Mutex<Option<String>>,
-    /// It leads nobody: it grants nothing, tells of no changes, and confirms nothing, which takes for ever.
+    /// Simulates a lost quorum: leases and watches fail, and confirmed map requests hang.
     pub is_alone: AtomicBool,
-    /// Maps are never answered.
+    /// All map requests hang.
     pub hangs: AtomicBool,
-    /// Of the map.
+    /// The map's version.
     pub version: AtomicU64,
-    /// Of all volumes.
+    /// The epoch of all volumes.
     pub epoch: AtomicU64,
-    /// Volumes have the servers that are named, and no others.
+    /// Volumes have only the listed servers, without the extra dead and filling members.
     pub is_calm: AtomicBool,
     changes: Mutex<broadcast::Sender<u32>>,
 }
@@ -68,7 +68,7 @@ impl FakeMaster {
         direct_master(self.clone(), super::guard(ManualClock::at(1)), peer)
     }
 
-    /// Puts the volume on the server `moved-{id}:1`, and says so.
+    /// Moves the volume to the server `moved-{id}:1` and notifies watchers.
     pub(crate) fn move_away(&self, id: u32) {
         self.volumes.lock().insert(id, moved(id));
         let _ = self.changes.lock().send(id);
@@ -115,7 +115,7 @@ impl FakeMaster {
     }
 }
 
-/// No volume was ever given a higher id.
+/// The highest volume id ever assigned.
 pub(crate) const LAST_GIVEN: u32 = 100;
 
 fn moved(id: u32) -> String {

@@ -1,5 +1,5 @@
-//! Services in memory behind real guards and the direct binding, for the tests of the clients. Each does what its
-//! interface says, counts its calls, and fails where a test tells it to.
+//! In-memory fake services for the client tests, called in process through real guards. Each implements its
+//! interface, counts its calls, and can inject failures.
 
 mod filer;
 mod master;
@@ -26,7 +26,7 @@ pub(crate) fn gateway() -> Peer {
     Peer { role: Role::Gateway, node: NodeId::from_random(9) }
 }
 
-/// Waits until `done`. The bound only ends a test that would hang.
+/// Polls until `done` returns true. The limit only keeps a failing test from hanging.
 pub(crate) async fn until(what: &str, done: impl Fn() -> bool) {
     for _ in 0..2000 {
         if done() {

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// (volume, key, cookie)
 type Name = (u32, Bytes, u32);
 
-/// Needles in memory.
+/// A fake volume server that keeps its needles in memory.
 #[derive(Default)]
 pub(crate) struct FakeVolume {
     pub needles: Mutex<HashMap<Name, Bytes>>,
@@ -30,17 +30,17 @@ pub(crate) struct FakeVolume {
     pub parts: Mutex<Vec<usize>>,
     pub unary: AtomicUsize,
     pub streamed: AtomicUsize,
-    /// What every append answers.
+    /// The error that every append returns.
     pub append_failure: Mutex<Option<ErrorCode>>,
-    /// What every read answers.
+    /// The error that every read returns.
     pub read_failure: Mutex<Option<ErrorCode>>,
-    /// Calls wait as long as this is so.
+    /// Calls block while this is set.
     pub hangs: AtomicBool,
-    /// Streams of parts fail after so many of them, where it is not 0.
+    /// If not 0, read streams fail after this many parts.
     pub breaks_after: AtomicUsize,
-    /// What every delete answers.
+    /// The error that every delete returns.
     pub delete_failure: Mutex<Option<ErrorCode>>,
-    /// Bytes that reads leave out at their end.
+    /// Number of bytes missing from the end of each read.
     pub short_by: AtomicUsize,
 }
 
@@ -128,7 +128,7 @@ impl Volume for FakeVolume {
     ) -> Result<Response<ReadBatchReply>, Status> {
         self.unary.fetch_add(1, Ordering::SeqCst);
         self.answers().await;
-        // A real server has room for an inner message, less what it takes for itself; a client must not count on it.
+        // A real server allows a full message minus its own overhead, but clients must not rely on that.
         let long = request.get_ref().items.iter().any(|item| item.length as usize > RPC_BULK_PART_BYTES);
         if long {
             return Err(to_status(Failure::new(ErrorCode::TooLarge, "ask by Read")));

@@ -1,4 +1,4 @@
-//! What volume servers are asked to do with their volumes in the background, and how it goes.
+//! Starts and polls the background jobs of volume servers.
 
 use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
@@ -7,53 +7,51 @@ use super::{VolumeClient, silent};
 use crate::grpc;
 use crate::limits::CHORE_ASKED_WAIT;
 
-/// What is done to a volume.
+/// A background job on a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Chore {
-    /// It is read to its end, and compared with its checksums.
+    /// Reads the whole volume and verifies its checksums.
     Verify,
-    /// It is written anew without what was deleted.
+    /// Rewrites the volume without its deleted needles.
     Compact,
 }
 
-/// How it goes.
+/// The state of a background job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChoreState {
-    /// Nobody has asked for it, and it was not due, since the server started.
+    /// The job has been neither requested nor due since the server started.
     Unknown,
-    /// It waits for its turn.
+    /// The job is queued.
     Waiting,
-    /// It is under way.
     Running,
-    /// It has ended well.
+    /// The job succeeded.
     Done,
-    /// It has ended, and the volume is what it was.
+    /// The job failed and left the volume unchanged.
     Failed,
 }
 
-/// A chore of one server.
+/// The status of a background job on one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChoreStatus {
-    /// How it goes.
     pub state: ChoreState,
-    /// So many bytes are done …
+    /// Bytes processed so far.
     pub done_bytes: u64,
-    /// … of so many.
+    /// Total bytes to process.
     pub of_bytes: u64,
-    /// When it last ended, in milliseconds since 1970.
+    /// When the job last ended, in milliseconds since the Unix epoch.
     pub ended_ms: Option<u64>,
-    /// What came of it then, or why nothing did, for people.
+    /// Human-readable result or error of the last run.
     pub result: String,
-    /// Damaged needles that it has met, those included that could be mended.
+    /// Number of damaged needles found, including those that were repaired.
     pub damaged: u64,
 }
 
 impl VolumeClient {
-    /// Has the server at `address` do a chore with its copy of a volume, where that neither is under way nor waits already; or with
-    /// `only_look` asks how it goes.
+    /// Starts a background job on the replica at `address`, unless it is already running or queued, and
+    /// returns its status. With `only_look`, only returns the status.
     ///
     /// # Errors
-    /// Why the server does not take it on, or that it does not answer.
+    /// Fails if the server rejects the job or does not answer within `CHORE_ASKED_WAIT`.
     pub async fn chore(
         &self,
         address: &str,

@@ -1,4 +1,4 @@
-//! Reads from whichever replica answers.
+//! Reads needles, with failover and hedging across replicas.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -17,7 +17,7 @@ use crate::limits::{READ_HEDGE_AFTER, READ_HEDGE_AVOIDED, READ_REPLICA_TIMEOUT};
 use crate::places::Places;
 
 impl VolumeClient {
-    /// A call that is given up early where others may answer instead.
+    /// Runs `call` with a short timeout, unless this is the last replica to try.
     async fn patiently<T>(
         &self,
         address: &str,
@@ -34,7 +34,8 @@ impl VolumeClient {
         self.noted(address, outcome)
     }
 
-    /// Reads a range from the first of `places` that gives it: whole up to [`RPC_BULK_PART_BYTES`], else in parts.
+    /// Reads a range from the first replica in `places` that serves it. Ranges up to [`RPC_BULK_PART_BYTES`]
+    /// are returned in one buffer, and longer ones as a stream.
     pub async fn read(&self, places: impl Into<Places>, range: NeedleRange) -> Result<Data, Failure> {
         if range.length as usize <= RPC_BULK_PART_BYTES {
             self.read_whole(places, range).await.map(Data::Whole)
@@ -43,18 +44,19 @@ impl VolumeClient {
         }
     }
 
-    /// Reads a range of at most [`RPC_BULK_PART_BYTES`] bytes in one message. A longer one is refused, whatever room
-    /// a server has for its answers: it goes by [`VolumeClient::read_parts`].
+    /// Reads a range of at most [`RPC_BULK_PART_BYTES`] bytes in one message. Longer ranges are rejected,
+    /// even if a server could return them; use [`VolumeClient::read_parts`] for those.
     ///
     /// # Errors
-    /// `corrupt` and `not_found` only where every replica said so; else what kept one from answering.
+    /// Returns `corrupt` or `not_found` only if every replica reported one of those. Otherwise returns the
+    /// error of a replica that could not answer.
     pub async fn read_whole(&self, places: impl Into<Places>, range: NeedleRange) -> Result<Bytes, Failure> {
         if range.length as usize > RPC_BULK_PART_BYTES {
             let text =
                 format!("{} bytes in one message; at most {RPC_BULK_PART_BYTES} are read so", range.length);
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
-        // On the wire a length of 0 means all.
+        // On the wire, a length of 0 means the whole needle.
         if range.length == 0 {
             return Ok(Bytes::new());
         }
@@ -77,8 +79,8 @@ impl VolumeClient {
         grpc::volume::read_batch(&self.peers.volume(address)?, range).await
     }
 
-    /// Asks the `others` where one has failed or is silent: instead of the one that has failed, beside the one that is
-    /// silent. The first good answer counts.
+    /// Tries the `others` after the first replica has failed or is slow. A failed call is replaced, and a
+    /// slow one is hedged. The first successful reply wins.
     async fn read_rest<'a>(
         &'a self,
         mut failure: Option<Failure>,
@@ -108,7 +110,8 @@ impl VolumeClient {
             };
             match outcome {
                 Ok(Some((address, Ok(data)))) => {
-                    // Who was asked before and is silent yet is asked last, but not for long: it may be slow for once.
+                    // Deprioritise the earlier replicas that have not answered, but only briefly: the delay
+                    // may be a one-off.
                     let before = asked.iter().take_while(|known| **known != address);
                     before.for_each(|known| self.peers.avoid_for(known, READ_HEDGE_AVOIDED));
                     return Ok(data);
@@ -119,14 +122,15 @@ impl VolumeClient {
                     replaces = true;
                 }
                 Ok(None) => return Err(failure.unwrap_or_else(|| no_replica(range.volume))),
-                // Still silent, all of them.
+                // No replica has answered yet.
                 Err(_) => {}
             }
         }
     }
 
-    /// Reads a range in parts. Where a replica fails, also in the middle, or sends nothing more, the next one goes on from
-    /// there; each verifies the needle before its first part. When all have failed the stream fails.
+    /// Streams a range in parts. If a replica fails or stalls, even midway, the next one resumes at the same
+    /// offset. Each replica verifies the needle before its first part. The stream fails when all replicas
+    /// have failed.
     pub async fn read_parts(&self, places: impl Into<Places>, range: NeedleRange) -> Result<Parts, Failure> {
         if range.length == 0 {
             return Ok(Box::pin(futures::stream::empty()));
@@ -149,24 +153,24 @@ impl VolumeClient {
     }
 }
 
-/// A read that goes on at another replica where one breaks off.
+/// A streaming read that resumes on another replica after a failure.
 struct Reading {
     client: VolumeClient,
-    /// Who has not been asked yet, the next one first; the one that is being read from stands in `open`.
+    /// Replicas not yet tried, in order. The current one is in `open`.
     order: VecDeque<String>,
-    /// What is still to come.
+    /// The part of the range that remains to be read.
     range: NeedleRange,
     open: Option<(String, Parts)>,
     failure: Option<Failure>,
 }
 
 impl Reading {
-    /// The next part, from whoever gives it.
+    /// Returns the next part, failing over as needed.
     async fn next(&mut self) -> Result<Bytes, Failure> {
         loop {
             let failure = match self.try_next().await {
                 Ok(part) => {
-                    // A part is never longer than what was asked for.
+                    // A part never exceeds the requested range.
                     let came = u32::try_from(part.len()).unwrap_or(u32::MAX);
                     self.range.offset = self.range.offset.saturating_add(came);
                     self.range.length = self.range.length.saturating_sub(came);
@@ -183,11 +187,11 @@ impl Reading {
         }
     }
 
-    /// All has come. Whoever wants to know the end of it takes that of the call, too: dropped before it, a call is cancelled,
-    /// which costs both sides a frame and is counted against the connection.
+    /// Waits for the end of the call after all data has arrived. Dropping the call earlier would cancel it,
+    /// which costs both sides a frame and counts as a reset against the connection.
     async fn end(&mut self) {
         if let Some((_, mut parts)) = self.open.take() {
-            // It changes nothing any more.
+            // The result no longer matters.
             let _ = tokio::time::timeout(READ_REPLICA_TIMEOUT, parts.next()).await;
         }
     }
@@ -219,8 +223,9 @@ fn no_replica(volume: VolumeId) -> Failure {
     Failure::new(ErrorCode::Unavailable, format!("no server that holds volume {volume} is known"))
 }
 
-/// Of the failures of several replicas, the one that tells most. One that could not be asked, or could not say, may hold the
-/// needle whole: only where there is none of that kind is it damaged, and only where nobody has lost it is it not there.
+/// Picks the failure to report when several replicas have failed. A replica that could not answer may hold an
+/// intact needle, so its error takes precedence. `corrupt` comes next, and `not_found` is reported only if
+/// all agree.
 fn weightier(before: Option<Failure>, next: Failure) -> Failure {
     let weight = |failure: &Failure| match failure.code {
         ErrorCode::NotFound => 0,

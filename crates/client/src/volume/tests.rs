@@ -18,7 +18,7 @@ struct World {
     addresses: Vec<String>,
 }
 
-/// A client of `count` servers that hold copies of the same.
+/// Returns a client of `count` servers that are replicas of one volume.
 fn world(count: usize) -> World {
     let peers = Peers::new(None);
     let servers: Vec<_> = (0..count).map(|_| Arc::new(FakeVolume::default())).collect();
@@ -103,7 +103,7 @@ async fn a_large_needle_goes_in_parts_that_are_copied_one_by_one() {
     assert_eq!(too_large.code, ErrorCode::TooLarge);
 }
 
-/// Around every size at which the way changes, here or at the server: what was stored can be read.
+/// Round-trips sizes around each threshold at which the client or server changes its transfer method.
 #[tokio::test]
 async fn what_was_stored_is_read_whatever_its_size() {
     const KIB: usize = 1 << 10;
@@ -140,7 +140,7 @@ async fn another_replica_answers_for_one_that_fails() {
     assert!(world.client.read_whole(&Places::default(), range(0, 1)).await.is_err());
 }
 
-/// What is called corrupt is given up and written down as damaged: no other replica may be left that could have it.
+/// A `corrupt` result gets the copy marked as damaged, so no replica may remain that could have it intact.
 #[tokio::test]
 async fn a_needle_is_damaged_only_where_every_replica_was_asked_and_answered() {
     use ErrorCode::{Corrupt, CredentialRefused, NotFound, Unavailable, VolumeNotFound};
@@ -151,7 +151,7 @@ async fn a_needle_is_damaged_only_where_every_replica_was_asked_and_answered() {
         (NotFound, NotFound, NotFound),
         (Corrupt, Unavailable, Unavailable),
         (NotFound, Unavailable, Unavailable),
-        // It is no replica, or not any more: where the other one is, the masters know.
+        // This server is not, or is no longer, a replica. The masters may know another one.
         (Corrupt, VolumeNotFound, VolumeNotFound),
         (Corrupt, CredentialRefused, CredentialRefused),
     ];
@@ -193,7 +193,7 @@ async fn a_stream_that_breaks_goes_on_elsewhere_at_the_same_byte() {
     for (first, second) in [(1, 0), (1, 2), (5, 5)] {
         let world = world(3);
         world.hold_everywhere(&data);
-        // Needle 77 is asked for at server 2 first, then 0, then 1.
+        // Needle 77 is read from server 2 first, then 0, then 1.
         world.servers[2].breaks_after.store(first, Ordering::SeqCst);
         world.servers[0].breaks_after.store(second, Ordering::SeqCst);
         let wanted = range(7, data.len() as u32 - 7);
@@ -217,7 +217,7 @@ async fn a_silent_server_is_passed_over_and_asked_last_for_a_while() {
     let world = world(2);
     let data = content(3 << 20);
     world.hold_everywhere(&data);
-    // Needle 77 is asked for at server 1 first.
+    // Needle 77 is read from server 1 first.
     let asked = || {
         let server = &world.servers[1];
         server.unary.load(Ordering::SeqCst) + server.streamed.load(Ordering::SeqCst)
@@ -238,7 +238,7 @@ async fn all_that_are_silent_are_asked_last_not_only_the_first() {
     let world = world(3);
     let data = content(100);
     world.hold_everywhere(&data);
-    // Needle 77 is asked for at server 2 first, then 0, then 1.
+    // Needle 77 is read from server 2 first, then 0, then 1.
     world.servers[2].hangs.store(true, Ordering::SeqCst);
     world.servers[0].hangs.store(true, Ordering::SeqCst);
     let asked = || [0, 1, 2].map(|n| world.servers[n].unary.load(Ordering::SeqCst));

@@ -11,10 +11,10 @@ use crate::testing::{FakeMaster, FakeVolume};
 struct World {
     writer: Writer,
     master: MasterClient,
-    /// What the masters would lease now.
+    /// The fake master, whose volumes make up the next lease.
     leased: Arc<FakeMaster>,
     clock: Arc<ManualClock>,
-    /// Of the addresses `a:1`, `b:1` and `c:1`.
+    /// The servers at `a:1`, `b:1` and `c:1`.
     servers: [Arc<FakeVolume>; 3],
 }
 
@@ -51,7 +51,8 @@ impl World {
     }
 }
 
-/// Small contents on each pair of three servers; a lease is good with large ones only.
+/// A small-content volume on each pair of three servers, plus the large-content volume that a usable lease
+/// needs.
 const PAIRS: [(u32, &str); 4] = [(2, "a:1,b:1"), (4, "a:1,c:1"), (6, "b:1,c:1"), (3, "b:1,c:1")];
 
 #[tokio::test]
@@ -67,14 +68,14 @@ async fn a_silent_server_is_gone_around_and_asked_last_from_then_on() {
     let world = world(&PAIRS);
     world.hang(0, true);
     let stored = world.store(1).await.unwrap();
-    // Whether the second or the third try found it: it is the pair that has nothing in common with the silent server.
+    // Whether the first or the second hedge wins, it is on the only pair without the unresponsive server.
     assert_eq!(stored.volume, VolumeId(6));
     assert!((1..=2).contains(&stored.hedges));
     let asked = world.asked();
     let next = world.store(2).await.unwrap();
     assert_eq!((next.volume, next.hedges), (VolumeId(6), 0), "nobody waits for it again");
     assert_eq!(world.asked(), [asked[0], asked[1] + 1, 0]);
-    // Another server falls silent while the first one is remembered, which speaks again.
+    // The first server recovers but is still deprioritised, and another stops responding.
     world.hang(0, false);
     world.hang(1, true);
     let stored = world.store(3).await.unwrap();
@@ -84,7 +85,7 @@ async fn a_silent_server_is_gone_around_and_asked_last_from_then_on() {
 #[tokio::test]
 async fn a_server_that_has_answered_since_is_no_reason_to_wait_for_another_one() {
     let world = world(&[(2, "a:1"), (4, "b:1"), (3, "c:1")]);
-    // First one and then the other is silent, each while the one before is remembered.
+    // The two servers hang in turn, each while the other is still deprioritised.
     for (silent, (key, found)) in [0, 1, 0].into_iter().zip([(1, 4), (2, 2), (3, 4)]) {
         world.hang(silent, true);
         world.hang(1 - silent, false);
@@ -102,7 +103,7 @@ async fn many_at_once_find_the_way_around_although_fewer_may_be_doubled() {
     let stored = futures::future::join_all((0..600).map(|key| world.store(key))).await;
     for stored in stored {
         let stored = stored.unwrap();
-        // Who waits until the server is given up has its content stored by a try that is not doubled.
+        // A writer that had waited for the timeout would have succeeded on a retry, without a hedge.
         assert!(stored.volume == VolumeId(6) && stored.hedges > 0, "{stored:?}");
     }
 }
@@ -136,7 +137,7 @@ async fn what_all_servers_share_is_not_tried_twice() {
 async fn a_lease_without_a_way_around_a_silent_server_is_not_waited_with() {
     let world = world(&[(2, "a:1,b:1"), (3, "a:1,b:1")]);
     world.master.writable(SizeClass::Small).await.unwrap();
-    // Made since the lease was granted.
+    // This volume was created after the lease was granted.
     world.leased.volumes.lock().insert(4, "b:1,c:1".to_owned());
     world.clock.advance(LEASE_AGAIN);
     world.hang(0, true);
@@ -179,7 +180,7 @@ async fn hedges_that_found_the_way_cost_nothing_however_many_there_were() {
 
 #[tokio::test]
 async fn one_full_server_refuses_nobody_while_another_may_have_room() {
-    // One copy each: the first server that is asked is full, the others failed a moment ago and are back.
+    // One replica each. The first server tried is full, and the others failed recently but have recovered.
     let world = world(&[(2, "a:1"), (4, "b:1"), (6, "c:1"), (3, "c:1")]);
     let full = |server: usize| *world.servers[server].append_failure.lock() = Some(ErrorCode::StorageFull);
     full(0);
@@ -217,7 +218,7 @@ async fn many_small_contents_go_to_one_volume_by_one_call() {
             assert_eq!(needles[&name], vec![key as u8; 10]);
         }
     }
-    // The next call finds another volume.
+    // Each retry moves to another volume.
     *world.servers[0].append_failure.lock() = Some(ErrorCode::VolumeNotWritable);
     let refused = world.writer.store_together(contents(6..8)).await.unwrap();
     let codes: Vec<_> = refused.into_iter().map(|answer| answer.unwrap_err().code).collect();
