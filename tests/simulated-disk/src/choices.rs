@@ -1,15 +1,16 @@
-//! What is left to chance, as a sequence of choices: given, drawn from a seed, or tried one after the other until all were.
+//! Models nondeterminism as a sequence of choices, which can be fixed, drawn from a seed or enumerated
+//! exhaustively.
 
-/// Where choices come from. The same sequence gives the same history.
+/// A source of choices. The same sequence gives the same history.
 #[derive(Debug, Clone)]
 pub struct Choices {
     given: Vec<u32>,
-    /// What was chosen of how many, as long as all are to be tried.
+    /// Each choice made so far and its number of alternatives, recorded for enumeration.
     made: Vec<(u32, u32)>,
     then: Then,
 }
 
-/// What follows those that are given.
+/// How to choose once the `given` choices are used up.
 #[derive(Debug, Clone, Copy)]
 enum Then {
     First,
@@ -17,7 +18,8 @@ enum Then {
     Drawn { state: u64, lean: Lean },
 }
 
-/// Drawn sequences of many choices would all look alike if each choice were even: most losses lose almost all or nothing.
+/// The bias of random choices. With uniform choices all long sequences would look alike, whereas most power
+/// losses lose almost everything or almost nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lean {
     Even,
@@ -26,17 +28,17 @@ enum Lean {
 }
 
 impl Choices {
-    /// Follows from `seed`.
+    /// Draws choices pseudo-randomly from `seed`.
     pub fn seeded(seed: u64) -> Self {
         Self::then(Then::Drawn { state: seed, lean: Lean::Even })
     }
 
-    /// Of many alternatives always the first: nothing fails, nothing unsynced survives.
+    /// Always picks the first alternative: nothing fails, and no unsynced data survives.
     pub fn first() -> Self {
         Self::then(Then::First)
     }
 
-    /// Always the last: of what is unsynced all survives.
+    /// Always picks the last alternative: all unsynced data survives.
     pub fn last() -> Self {
         Self::then(Then::Last)
     }
@@ -45,31 +47,31 @@ impl Choices {
         Self { given: Vec::new(), made: Vec::new(), then }
     }
 
-    /// One of so many alternatives, from 0; 0 where there is none.
+    /// Picks a number in `0..alternatives`, or 0 if there are none.
     pub fn of(&mut self, alternatives: u32) -> u32 {
         let last = alternatives.saturating_sub(1);
         let chosen = match (self.given.get(self.made.len()), &mut self.then) {
             (Some(given), _) => (*given).min(last),
             (None, Then::First) => 0,
             (None, Then::Last) => last,
-            // Nothing is noted: a sequence from a seed may be long.
+            // Not recorded, because a seeded sequence can be long.
             (None, Then::Drawn { state, lean }) => return draw(state, *lean, alternatives),
         };
         self.made.push((chosen, alternatives));
         chosen
     }
 
-    /// Whether something happens that may or may not.
+    /// Makes a yes-or-no choice.
     pub fn flip(&mut self) -> bool {
         self.of(2) == 1
     }
 
-    /// Whether something happens that does once in so many times; never where that is 0.
+    /// Returns true with a probability of 1 in `times`, or never if `times` is 0.
     pub fn once_in(&mut self, times: u32) -> bool {
         times > 0 && self.of(times) == times - 1
     }
 
-    /// The sequence after this one, the last choice changed first; `None` when all have been.
+    /// Returns the next sequence in depth-first order, or `None` after the last.
     fn next(mut self) -> Option<Self> {
         while let Some((chosen, alternatives)) = self.made.pop() {
             if chosen + 1 < alternatives {
@@ -81,8 +83,9 @@ impl Choices {
     }
 }
 
-/// Runs `run` with every sequence of choices that there is. Where the first run shows that there are more than `most`: with the
-/// first and the last alternatives, and with drawn ones, `most` in all. Says how many runs there were.
+/// Calls `run` with every possible sequence of choices, and returns the number of runs. If the first run
+/// shows that there are more than `most` sequences, makes only `most` runs: all first alternatives, all last
+/// alternatives, and random ones.
 pub fn explore(most: usize, mut run: impl FnMut(&mut Choices)) -> usize {
     let mut choices = Choices::first();
     run(&mut choices);
@@ -112,8 +115,8 @@ fn draw(state: &mut u64, lean: Lean, alternatives: u32) -> u32 {
     (number(state) % u64::from(alternatives.max(1))) as u32
 }
 
-/// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014): a seed means the same for ever, whatever
-/// becomes of a library.
+/// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014). It is implemented
+/// here so that a library upgrade cannot change what a seed produces.
 fn number(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed(*state)

@@ -1,4 +1,4 @@
-//! What a disk says when it does not do what it was asked.
+//! Errors returned by the simulated disk.
 
 use std::io;
 
@@ -6,7 +6,7 @@ pub(crate) fn absent() -> io::Error {
     io::ErrorKind::NotFound.into()
 }
 
-/// What becomes of a process whose machine is gone: it is never told.
+/// The error for calls by a crashed process. A real process would not survive to see it.
 pub(crate) fn switched_off() -> io::Error {
     io::Error::other("the machine was switched off")
 }

@@ -1,4 +1,4 @@
-//! Which calls fail, and how.
+//! Fault injection: decides which calls fail, and how.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,12 +7,12 @@ use crate::image::add;
 use crate::running::Call;
 use crate::{Death, Moment, State};
 
-/// How a call fails.
+/// The error that a failing call returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
     /// `EIO`
     Io,
-    /// `ENOSPC`; of calls that change nothing, `EIO`.
+    /// `ENOSPC`, or `EIO` for calls that modify nothing.
     Full,
 }
 
@@ -25,49 +25,49 @@ impl Failure {
     }
 }
 
-/// Each happens once in so many calls that it can happen to; 0: never.
+/// Fault rates. A value of N injects the fault in one of N applicable calls; 0 disables it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Odds {
     /// A call fails with `EIO`.
     pub io: u32,
-    /// A call that changes something fails with `ENOSPC`.
+    /// A modifying call fails with `ENOSPC`.
     pub full: u32,
-    /// A read gives what stands elsewhere, this once.
+    /// A read returns data from another location, once.
     pub misread: u32,
-    /// A bit of what is read has flipped, for good.
+    /// A bit in the range being read flips permanently.
     pub rot: u32,
-    /// What is read is not cached.
+    /// A non-blocking read misses the page cache.
     pub uncached: u32,
 }
 
-/// Reads that give other bytes than there are, and whoever reads again later gets those.
+/// A scripted run of reads that return wrong bytes. Later reads return the correct ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Misreads {
-    /// Reads before them.
+    /// Number of correct reads before the run.
     pub after: u32,
-    /// How many there are, one after the other.
+    /// Number of consecutive wrong reads.
     pub reads: u32,
-    /// All that they give.
+    /// The byte with which they fill the buffer.
     pub byte: u8,
 }
 
-/// What becomes of a call.
+/// The outcome of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     Done,
     Fails(Failure),
-    /// The process is gone before it returns.
+    /// The process crashes before the call returns.
     Dies(Death),
 }
 
 impl State {
-    /// Nobody who used it can any more.
+    /// Invalidates all handles and locks of the current process.
     pub(crate) fn switch_off(&mut self) {
         self.run += 1;
         self.locked.clear();
     }
 
-    /// The process is gone, and with its machine's power what that takes.
+    /// Crashes the process. A power loss also discards an arbitrary part of the unsynced data.
     pub(crate) fn die(&mut self, death: Death) {
         self.switch_off();
         self.dies_in = None;
@@ -77,7 +77,7 @@ impl State {
         }
     }
 
-    /// A call comes.
+    /// Decides the outcome of a call and adds it to the trace.
     pub(crate) fn meet(&mut self, call: Call, path: &OsStr, place: [u64; 2]) -> Fate {
         self.calls += 1;
         if call.changes() {
@@ -120,7 +120,7 @@ impl State {
         Fate::Done
     }
 
-    /// A read that was ordered to go wrong does.
+    /// Applies the scripted misreads to this read.
     pub(crate) fn misread(&mut self, buf: &mut [u8]) {
         match &mut self.misreads {
             Some(Misreads { after: after @ 1.., .. }) => *after -= 1,
@@ -133,7 +133,7 @@ impl State {
         }
     }
 
-    /// How much of a write is done that does not return well: nothing, a part, or all.
+    /// Chooses how many bytes of a failed or interrupted write take effect: none, some or all.
     pub(crate) fn part(&mut self, bytes: u64) -> u64 {
         match self.choices.of(4) {
             0 => 0,

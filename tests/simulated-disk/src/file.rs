@@ -1,4 +1,4 @@
-//! One file: what reads see, what a crash leaves whatever happens, and what lies between the two.
+//! A simulated file: its cached content, its durable content, and the unsynced changes between the two.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use crate::Choices;
 
-/// What survives a crash or is lost as a whole.
+/// The unit that atomically survives a crash or is lost.
 pub const BLOCK_BYTES: usize = 512;
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// What a lying disk syncs all the same.
+/// Number of leading blocks that a lying disk still syncs.
 const HEAD_BLOCKS: u64 = 8;
 
 type Block = Arc<[u8; BLOCK_BYTES]>;
 
-/// Bytes. Blocks that are not there hold zeros; none is beyond the length, nor anything but zeros behind it.
+/// Sparse file content. Missing blocks read as zeros. No block starts past `len`, and all bytes past `len`
+/// are zero.
 #[derive(Debug, Clone, Default)]
 struct Content {
     blocks: BTreeMap<u64, Block>,
@@ -53,23 +54,24 @@ impl Content {
     }
 }
 
-/// A change that no sync has made durable.
+/// A change that has not been synced.
 #[derive(Debug, Clone)]
 enum Change {
     Block(u64, Block),
     Length(u64),
 }
 
-/// A file, with its past as far as a crash may bring it back.
+/// A file, with as much of its history as a crash could restore.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct File {
     cached: Content,
     durable: Content,
-    /// In their order. Blocks survive a crash or not, each for itself; lengths are the journal's: up to some point.
+    /// In write order. Each block survives a crash independently. Length changes are journaled, so a prefix
+    /// of them survives.
     unsynced: Vec<Change>,
-    /// Blocks that a failed sync gave up: reads see them, no later sync writes them.
+    /// Blocks discarded by a failed sync. Reads still see them, but no later sync writes them.
     dropped: Vec<(u64, Block)>,
-    /// The medium has changed something of it.
+    /// Whether the medium has corrupted any of the file.
     pub is_spoiled: bool,
 }
 
@@ -82,11 +84,11 @@ impl File {
         self.cached.read(buf, offset)
     }
 
-    /// Writes no more than the first `most` bytes.
+    /// Writes at most the first `most` bytes.
     pub fn write(&mut self, parts: &[IoSlice<'_>], offset: u64, most: u64) {
         let end = offset + parts.iter().map(|part| part.len() as u64).sum::<u64>().min(most);
         if end == offset {
-            // Not even the length changes.
+            // An empty write does not extend the file.
             return;
         }
         let mut bytes = parts.iter().flat_map(|part| part.chunks(BLOCK_BYTES));
@@ -131,7 +133,7 @@ impl File {
         let mut block = known.map_or([0; BLOCK_BYTES], |known| **known);
         change(&mut block);
         if known.is_none() && block == [0; BLOCK_BYTES] {
-            // Zeros over nothing: whether they survive makes no difference.
+            // Zeros written to a hole read the same whether or not they survive.
             return;
         }
         let block = Arc::new(block);
@@ -164,7 +166,8 @@ impl File {
         }
     }
 
-    /// What a disk does that lies about large files: their length and first bytes are safe.
+    /// Simulates a disk that lies about syncing large files: only the length and the first blocks become
+    /// durable.
     pub fn pretend_to_sync(&mut self) {
         let is_safe = |change: &Change| !matches!(change, Change::Block(HEAD_BLOCKS.., _));
         let (safe, left) = std::mem::take(&mut self.unsynced).into_iter().partition(is_safe);
@@ -173,13 +176,13 @@ impl File {
         self.unsynced = left;
     }
 
-    /// The kernel could not write them, says so once, and holds them for clean. `are_evicted`: it does not keep them either, so
-    /// that reads see what was there before.
+    /// Simulates a failed sync: the kernel reports the error once and marks the unwritten pages clean. If
+    /// `are_evicted`, it also evicts them, so reads see the previous content.
     pub fn fail_sync(&mut self, are_evicted: bool) {
         for change in std::mem::take(&mut self.unsynced) {
             match change {
                 Change::Block(number, block) => self.dropped.push((number, block)),
-                // Not a page: the journal still has it.
+                // A length change is not a page; the journal still has it.
                 Change::Length(_) => self.unsynced.push(change),
             }
         }
@@ -214,14 +217,14 @@ impl File {
                 Change::Block(..) | Change::Length(_) => {}
             }
         }
-        // What survived beyond the end that survived is in no file.
+        // Discard surviving blocks that lie past the surviving length.
         let len = self.durable.len;
         self.durable.len = u64::MAX;
         self.durable.set_len(len);
         self.cached = self.durable.clone();
     }
 
-    /// Changes a block on the medium, behind everybody's back.
+    /// Silently corrupts a block on the medium.
     pub fn spoil(&mut self, number: u64, spoil: impl FnOnce(&mut [u8; BLOCK_BYTES])) {
         self.is_spoiled = true;
         let mut block = self.block(number);
@@ -235,7 +238,7 @@ impl File {
         self.cached.blocks.get(&number).map_or([0; BLOCK_BYTES], |block| **block)
     }
 
-    /// All bytes that are not in blocks of zeros, with their places.
+    /// Returns the allocated blocks with their numbers. All others are zero.
     pub fn blocks(&self) -> impl Iterator<Item = (u64, &[u8; BLOCK_BYTES])> {
         self.cached.blocks.iter().map(|(number, block)| (*number, &**block))
     }

@@ -1,7 +1,8 @@
-//! Valid bytes, damaged in many ways from a seed: for whatever reads bytes that come from outside.
+//! Seeded mutation fuzzing for code that decodes untrusted bytes.
 //!
-//! The test knows the format: it says what is valid, makes sums right again where it wants what lies behind them to be reached,
-//! and checks what must hold of any bytes. So it is a function of bytes alone, as fuzzers that watch the program call it.
+//! The test supplies the format knowledge: it generates valid input, repairs checksums to reach the code that
+//! follows them, and checks the properties that must hold for any input. The check is thus a function of the
+//! bytes alone, as a coverage-guided fuzzer would need.
 
 use std::ops::Range;
 
@@ -41,7 +42,7 @@ impl Drop for Seed {
     }
 }
 
-/// Changes bytes in up to four ways.
+/// Applies one to four random mutations.
 pub fn damage(bytes: &mut Vec<u8>, choices: &mut Choices) {
     for _ in 0..=choices.of(4) {
         change(bytes, choices);
@@ -59,7 +60,7 @@ fn change(bytes: &mut Vec<u8>, choices: &mut Choices) {
         6 => drop(bytes.drain(place)),
         7 => write(bytes, place.start, &vec![0; place.len()]),
         8 => bytes.resize(bytes.len() + other.len(), 0),
-        // Repeated in another's place, or between two others.
+        // Copy another range over this one, or insert it here.
         9 => write(bytes, place.start, &others),
         10 => drop(bytes.splice(place.start..place.start, others)),
         _ => {
@@ -69,7 +70,7 @@ fn change(bytes: &mut Vec<u8>, choices: &mut Choices) {
     }
 }
 
-/// Of any length, at a multiple of a power of two: so fields, records and blocks of a disk are met.
+/// Picks a range aligned to a random power of two, so that it tends to match fields, records and disk blocks.
 fn block(len: usize, choices: &mut Choices) -> Range<usize> {
     let unit = 1usize << choices.of(10);
     let start = (unit * choices.of((len / unit) as u32 + 1) as usize).min(len);
@@ -88,7 +89,7 @@ fn flip(bytes: &mut [u8], at: usize, choices: &mut Choices) {
     }
 }
 
-/// Writes a number of up to eight bytes, of the kind that is forgotten most easily.
+/// Overwrites an integer of up to eight bytes, favouring edge-case values.
 fn set_number(bytes: &mut [u8], at: usize, choices: &mut Choices) {
     let len = bytes.len() as u64;
     let width = 1usize << choices.of(4);

@@ -1,4 +1,4 @@
-//! All that is on a disk, as a value: names, files, and what a crash may take back of both.
+//! The whole state of a disk as a value: directory entries, files, and the unsynced changes to both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -12,7 +12,7 @@ use crate::{Choices, error};
 
 pub(crate) type FileId = u64;
 
-/// A change of names that no sync of the directory has made durable. Each survives a crash or not, for itself.
+/// A directory change that has not been synced. Each one survives a crash independently.
 #[derive(Debug, Clone)]
 enum Change {
     Made(OsString, FileId),
@@ -30,7 +30,7 @@ impl Change {
         match self {
             Self::Made(path, file) => drop(names.insert(path, file)),
             Self::Moved(from, to, file) => {
-                // Another file may stand there by now.
+                // The old name may refer to another file by now.
                 if names.get(&from) == Some(&file) {
                     names.remove(&from);
                 }
@@ -41,7 +41,7 @@ impl Change {
     }
 }
 
-/// What is on a disk. A copy costs little: files are shared until one of the two changes them.
+/// The contents of a disk. Cheap to clone, because files are copy-on-write.
 #[derive(Debug, Clone, Default)]
 pub struct Image {
     dirs: BTreeSet<OsString>,
@@ -53,14 +53,14 @@ pub struct Image {
 }
 
 impl Image {
-    /// Nothing but the root.
+    /// An image with only the root directory.
     pub(crate) fn empty() -> Self {
         let mut image = Self::default();
         image.make_dirs(Path::new("/"));
         image
     }
 
-    /// After a power failure, with that of what was not synced which `choices` let survive.
+    /// Returns the image after a power loss, in which `choices` selects the unsynced changes that survive.
     pub fn after_power_loss(&self, choices: &mut Choices) -> Self {
         let mut left = self.clone();
         left.lose_power(choices);
@@ -80,7 +80,7 @@ impl Image {
         }
     }
 
-    /// Once nobody has a file open, those without a name, now or after a crash, are gone.
+    /// Drops files that have no name and cannot regain one in a crash. Call it only when no file is open.
     pub(crate) fn forget_closed(&mut self) {
         let changed = self.unsynced.iter().filter_map(|change| match change {
             Change::Made(_, file) | Change::Moved(_, _, file) => Some(file),
@@ -91,22 +91,22 @@ impl Image {
         self.files.retain(|file, _| named.contains(file));
     }
 
-    /// Whether a power failure could change anything.
+    /// Whether a power loss could change anything.
     pub fn has_unsynced(&self) -> bool {
         !self.unsynced.is_empty() || self.files.values().any(|file| file.has_unsynced())
     }
 
-    /// All files, by their paths.
+    /// The paths of all files.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         self.names.keys().map(Path::new)
     }
 
-    /// Bytes of a file; 0 where there is none.
+    /// The length of a file, or 0 if it does not exist.
     pub fn len_of(&self, path: &Path) -> u64 {
         self.at(path).map_or(0, |file| file.len())
     }
 
-    /// Turns one bit of a file over, for good: on the medium, and for whoever reads it.
+    /// Permanently flips one bit of a file, on the medium and in the cache.
     pub fn flip_bit(&mut self, path: &Path, bit: u64) {
         let (byte, number) = ((bit / 8) as usize % BLOCK_BYTES, bit / 8 / BLOCK_BYTES as u64);
         self.spoil(path, number, |block| {
@@ -116,7 +116,7 @@ impl Image {
         });
     }
 
-    /// From now on a block of a file gives what another one holds.
+    /// Permanently replaces a block of a file with a block from another location.
     pub fn misplace(&mut self, path: &Path, block: u64, other: &Path, other_block: u64) {
         let found = self.at(other).map_or([0; BLOCK_BYTES], |file| file.block(other_block));
         self.spoil(path, block, |block| *block = found);
@@ -128,12 +128,12 @@ impl Image {
         }
     }
 
-    /// Whether a file has ever given other bytes than were written, for good.
+    /// Whether the file has ever been permanently corrupted.
     pub fn is_spoiled(&self, path: &Path) -> bool {
         self.at(path).is_some_and(|file| file.is_spoiled)
     }
 
-    /// The sum of names, lengths and of the bytes of those files whose content `counts`.
+    /// A digest of all names and lengths, and of the contents of the files for which `counts` returns true.
     pub fn digest(&self, counts: impl Fn(&Path) -> bool) -> u64 {
         let mut digest = 0;
         for (path, file) in self.names.iter().filter_map(|(path, file)| Some((path, self.files.get(file)?))) {
@@ -154,7 +154,7 @@ impl Image {
         self.names.get(path.as_os_str()).copied()
     }
 
-    /// A file that is named, or was when it was opened.
+    /// Looks up a file by id. It may have been unlinked since it was opened.
     pub(crate) fn file(&self, file: FileId) -> io::Result<&File> {
         self.files.get(&file).map(|file| &**file).ok_or_else(error::absent)
     }
@@ -223,7 +223,7 @@ fn name(path: &OsStr) -> Option<PathBuf> {
     Path::new(path).file_name().map(PathBuf::from)
 }
 
-/// Goes on with a sum.
+/// Extends `digest` with `bytes`.
 pub(crate) fn add(digest: u64, bytes: &[u8]) -> u64 {
     bytes.chunks(8).fold(digest, |digest, piece| {
         let mut word = [0; 8];

@@ -1,37 +1,40 @@
-//! A disk in memory that fails as disks do. Tests put it in the place of the machine's own: see [`hay_common::disk::Disk`].
+//! An in-memory implementation of [`hay_common::disk::Disk`] that injects the faults of real disks.
 //!
 //! # Fault model
 //!
-//! **Crash.** A process that is killed loses nothing that it wrote: whoever starts next reads it, synced or not. When the power
-//! fails, of what was not synced any part survives:
-//! - blocks of 512 bytes, each for itself and in any of the versions that were written since the last sync, so that a write
-//!   tears at every such place and later writes may survive earlier ones;
-//! - names, each for itself: a file is made, moved or removed durably once its directory is synced, and not by its own sync; a
-//!   move is kept or lost as a whole;
-//! - lengths, up to some point in their order, whatever became of the bytes.
+//! **Crashes.** Killing a process loses nothing that it wrote: the next process reads it, synced or not.
+//! After a power loss, any part of the unsynced changes may survive:
+//! - Each 512-byte block survives independently, in any version written since the last sync. A write can tear
+//!   at every block boundary, and later writes may survive while earlier ones are lost.
+//! - Each directory change survives independently. A creation, rename or removal is made durable by syncing
+//!   the directory, not the file. A rename is atomic.
+//! - A prefix of a file's length changes survives, regardless of what happens to its data.
 //!
-//! **Failing calls.** Any call may fail with `EIO`, and any that changes something with `ENOSPC`; of a failing write any first
-//! part was done. Only reads that fail may succeed when they are repeated and mean it. After a sync that failed the kernel holds
-//! for clean what it could not write: later syncs succeed and write none of it, reads see it until the next crash, or see at once
-//! what was there before.
+//! **Failing calls.** Any call may fail with `EIO`, and any modifying call with `ENOSPC`. A failed write may
+//! have written any prefix. Only a failed read can safely be retried. After a failed sync the kernel treats
+//! the unwritten pages as clean, so later syncs succeed without writing them. Reads either see those pages
+//! until the next crash, or see the previous content at once.
 //!
-//! **Bad media.** Bits flip, and stay flipped. A read gives what stands at another place, of the same file or another: once, so
-//! that the next read gives what is there, or from then on.
+//! **Bad media.** Bits flip permanently. A read may return data from another location in the same or another
+//! file, either once or permanently.
 //!
-//! **Caches.** Of what is not cached, or only in part, a read that must not wait gives nothing or a first part.
+//! **Page cache.** A non-blocking read of data that is not fully cached returns nothing or a prefix.
 //!
-//! Directories themselves are durable when they are made. A disk that says it has synced and has not is no part of the model, as
-//! no single copy survives that, but [`SimulatedDisk::lie`] makes one, to see that a test would find a sync that is missing.
+//! Directories themselves are durable as soon as they are created. A disk that falsely reports a sync is
+//! outside the model, since no single replica survives that. [`SimulatedDisk::lie`] simulates one only to
+//! verify that a test would detect a missing sync.
 //!
 //! # Use
 //!
-//! What is left to chance comes from [`Choices`]. Short workloads are enumerated: [`SimulatedDisk::record`] keeps the disk as it
-//! was before each change, and [`explore`] starts again on all that a crash there could have left. Long ones are drawn from a
-//! seed. All calls return at once and are done in turn ([`Disk::takes`]), so that the same choices give the same history, of
-//! which [`SimulatedDisk::trace`] is the sum. Each call is logged at `debug`. A simulation with a clock of its own lets pieces of work
-//! take time: [`SimulatedDisk::slow_down`].
+//! All nondeterminism comes from [`Choices`]. Short workloads are enumerated: [`SimulatedDisk::record`]
+//! snapshots the disk before each change, and [`explore`] restarts from every state that a crash at that
+//! point could leave. Long workloads draw their choices from a seed.
 //!
-//! Bytes that come from elsewhere than a disk are damaged by [`damage`], from a seed too.
+//! All calls return at once and run inline ([`Disk::takes`]), so the same choices give the same history.
+//! [`SimulatedDisk::trace`] returns a digest of it, and each call is logged at `debug`. A simulation with its
+//! own clock can add latency with [`SimulatedDisk::slow_down`].
+//!
+//! [`damage`] applies seeded corruption to bytes that do not come from a disk.
 //!
 //! [`Disk::takes`]: hay_common::disk::Disk::takes
 
@@ -60,69 +63,68 @@ pub use fuzz::{damage, each_seed, seed_count};
 pub use image::Image;
 pub use running::Call;
 
-/// The disk as it was when a call came that changes something.
+/// A snapshot of the disk taken just before a modifying call.
 #[derive(Debug, Clone)]
 pub struct Moment {
-    /// Which call.
+    /// The call that was about to run.
     pub before: Call,
-    /// All that was on the disk.
     pub image: Image,
 }
 
-/// How a process comes to its end.
+/// The kind of crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Death {
-    /// The process alone: its files keep everything.
+    /// Only the process dies, and its files keep all written data.
     Killed,
-    /// The whole machine: of what was not synced any part survives.
+    /// The machine loses power, and any part of the unsynced data may be lost.
     PowerLost,
 }
 
-/// What it says that it has synced, and has not.
+/// The files for which the disk falsely reports a successful sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
-    /// Files that were opened under names that end so.
+    /// Files opened under a name with this suffix.
     Named(&'static str),
-    /// What is written to large files, as volumes and logs are that are written ahead; but for their length and first bytes, which say
-    /// whose they are, and would give it away at once.
+    /// Large files, such as preallocated volumes and logs. Their length and first bytes are still synced,
+    /// because losing the header that identifies the file would expose the lie at once.
     Large,
 }
 
 struct State {
     image: Image,
     choices: Choices,
-    /// Which process may use it.
+    /// The generation number of the process that may use the disk.
     run: u64,
     locked: BTreeSet<OsString>,
     odds: Odds,
-    /// The call that fails, as a number since the beginning.
+    /// The sequence number of a call that will fail, and its error.
     fails: Option<(u64, Failure)>,
-    /// Changes until one in the middle of which the process dies.
+    /// Countdown of modifying calls. The process crashes during the last one.
     dies_in: Option<(u32, Death)>,
     has_died: bool,
     is_full: bool,
     misreads: Option<Misreads>,
-    /// The last read gave what stands elsewhere.
+    /// Whether the previous read returned data from another location.
     has_misread: bool,
     lie: Option<Lie>,
-    /// The greatest time that a piece of work takes.
+    /// Maximum latency of a piece of work.
     slowness: Duration,
     calls: u64,
     trace: u64,
     moments: Option<Vec<Moment>>,
 }
 
-/// The disk of one machine; clones are the same disk.
+/// The disk of one machine. Clones refer to the same disk.
 #[derive(Clone)]
 pub struct SimulatedDisk(Arc<Mutex<State>>);
 
 impl SimulatedDisk {
-    /// With nothing on it but the root.
+    /// Creates a disk with only the root directory.
     pub fn new(choices: Choices) -> Self {
         Self::with(Image::empty(), choices)
     }
 
-    /// With this on it.
+    /// Creates a disk that holds `image`.
     pub fn with(image: Image, choices: Choices) -> Self {
         Self(Arc::new(Mutex::new(State {
             image,
@@ -144,7 +146,8 @@ impl SimulatedDisk {
         })))
     }
 
-    /// For a process that starts. Whoever used the disk before was killed: each of their calls fails.
+    /// Returns the disk handle for a new process. The previous process counts as killed, and all its calls
+    /// fail.
     pub fn start(&self) -> SharedDisk {
         let mut state = self.0.lock();
         state.switch_off();
@@ -153,7 +156,7 @@ impl SimulatedDisk {
         Arc::new(running::Running { disk: self.clone(), run: state.run })
     }
 
-    /// The power fails: the process is gone, and with it any part of what was not synced.
+    /// Cuts the power, which kills the process and loses an arbitrary part of the unsynced data.
     pub fn lose_power(&self) {
         let mut state = self.0.lock();
         state.switch_off();
@@ -161,13 +164,13 @@ impl SimulatedDisk {
         image.lose_power(choices);
     }
 
-    /// Whichever process comes to that many changes from now dies in the middle of the last: of a write any first part is done.
-    /// `None`: none does.
+    /// Schedules a crash during the Nth modifying call from now, whichever process makes it. An interrupted
+    /// write may write any prefix. `None` cancels the crash.
     pub fn die_in(&self, changes: Option<(u32, Death)>) {
         self.0.lock().dies_in = changes.map(|(changes, death)| (changes.max(1), death));
     }
 
-    /// The process is gone at once, if it has not died before.
+    /// Crashes the process now, unless it has already crashed.
     pub fn end(&self, death: Death) {
         let mut state = self.0.lock();
         if !state.has_died {
@@ -175,17 +178,17 @@ impl SimulatedDisk {
         }
     }
 
-    /// Whether a process has died so, and nobody has started since, nor is about to.
+    /// Whether the process has crashed, and no new one has started or been announced with `plug_in`.
     pub fn has_died(&self) -> bool {
         self.0.lock().has_died
     }
 
-    /// A process will start soon.
+    /// Announces that a new process will start soon.
     pub fn plug_in(&self) {
         self.0.lock().has_died = false;
     }
 
-    /// Everything on it is gone: another one is put in its place.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&self) {
         let mut state = self.0.lock();
         state.switch_off();
@@ -193,69 +196,69 @@ impl SimulatedDisk {
         state.image = Image::empty();
     }
 
-    /// A piece of work takes up to this from now on.
+    /// Sets the maximum latency of a piece of work.
     pub fn slow_down(&self, slowness: Duration) {
         self.0.lock().slowness = slowness;
     }
 
-    /// All that is on it.
+    /// Returns a snapshot of the disk's contents.
     pub fn image(&self) -> Image {
         self.0.lock().image.clone()
     }
 
-    /// Changes what is on it, behind everybody's back.
+    /// Silently modifies the disk's contents.
     pub fn spoil(&self, spoil: impl FnOnce(&mut Image)) {
         spoil(&mut self.0.lock().image);
     }
 
-    /// How often calls fail from now on.
+    /// Sets the rates of random faults.
     pub fn set_odds(&self, odds: Odds) {
         self.0.lock().odds = odds;
     }
 
-    /// The call after so many others fails.
+    /// Makes one call fail after `calls` further calls.
     pub fn fail_after(&self, calls: u64, failure: Failure) {
         let mut state = self.0.lock();
         state.fails = Some((state.calls + calls + 1, failure));
     }
 
-    /// After so many others these reads give other bytes than there are.
+    /// Schedules a run of reads that return wrong bytes.
     pub fn misread(&self, misreads: Misreads) {
         self.0.lock().misreads = Some(misreads);
     }
 
-    /// So many such reads are still to come.
+    /// The number of scheduled misreads that have not happened yet.
     pub fn misreads_left(&self) -> u32 {
         self.0.lock().misreads.map_or(0, |misreads| misreads.reads)
     }
 
-    /// Whether files can't grow from now on.
+    /// Sets whether the disk is full, so that files cannot grow.
     pub fn fill_up(&self, is_full: bool) {
         self.0.lock().is_full = is_full;
     }
 
-    /// From now on it says that it has synced what it has not.
+    /// Makes the disk falsely report successful syncs from now on.
     pub fn lie(&self, about: Lie) {
         self.0.lock().lie = Some(about);
     }
 
-    /// Keeps the disk as it is before each change from now on, until [`SimulatedDisk::moments`] is called.
+    /// Snapshots the disk before each change, until [`SimulatedDisk::moments`] is called.
     pub fn record(&self) {
         self.0.lock().moments = Some(Vec::new());
     }
 
-    /// What was recorded.
+    /// Stops recording and returns the snapshots.
     pub fn moments(&self) -> Vec<Moment> {
         self.0.lock().moments.take().unwrap_or_default()
     }
 
-    /// How many calls there were.
+    /// The number of calls so far.
     pub fn calls(&self) -> u64 {
         self.0.lock().calls
     }
 
-    /// The sum of all calls, with their places and outcomes; not of the bytes: those of a hash map may stand in another order each
-    /// time.
+    /// A digest of all calls, with their paths, offsets and outcomes. It omits the data, because a serialized
+    /// hash map can have a different order in each run.
     pub fn trace(&self) -> u64 {
         self.0.lock().trace
     }

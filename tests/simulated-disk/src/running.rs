@@ -1,4 +1,4 @@
-//! The disk as one process has it.
+//! One process's handle to the simulated disk.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IoSlice};
@@ -14,50 +14,44 @@ use crate::file::{BLOCK_BYTES, File};
 use crate::image::FileId;
 use crate::{Lie, SimulatedDisk, State};
 
-/// Volumes and logs, which are written ahead, are larger from the beginning.
+/// The size from which a file counts as large. Preallocated volumes and logs exceed it from the start.
 const LARGE_FILE_BYTES: u64 = 256 << 10;
 
-/// What a disk is asked for.
+/// The kind of a disk call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// To open a file that is there.
+    /// Opens an existing file.
     Open,
-    /// To make a file.
+    /// Creates a file.
     Create,
-    /// To make a directory.
     CreateDir,
-    /// For the names in a directory.
     ReadDir,
-    /// For the length of a file.
+    /// Queries a file's length.
     Len,
-    /// To move a file.
     Rename,
-    /// To remove a file.
     Remove,
-    /// To make the names in a directory durable.
+    /// Syncs a directory's entries.
     SyncDir,
-    /// For the room that is left.
+    /// Queries the free space.
     Space,
-    /// For bytes.
     Read,
-    /// To write.
     Write,
-    /// To make what was written durable.
+    /// Syncs a file's data.
     Sync,
-    /// To write zeros and make them durable.
+    /// Writes and syncs zeros.
     ZeroAhead,
-    /// To cut or extend a file.
+    /// Truncates or extends a file.
     SetLen,
 }
 
 impl Call {
-    /// Whether it may change what a later process finds.
+    /// Whether the call can change what a later process finds on the disk.
     pub fn changes(self) -> bool {
         !matches!(self, Self::Open | Self::ReadDir | Self::Len | Self::Space | Self::Read)
     }
 
-    /// Whether it makes something durable. All that a power failure can leave between two such calls it can also leave right
-    /// before the second.
+    /// Whether the call makes something durable. Any state that a power loss can leave between two such calls
+    /// is also reachable just before the second.
     pub fn syncs(self) -> bool {
         matches!(self, Self::Sync | Self::SyncDir | Self::ZeroAhead)
     }
@@ -69,7 +63,8 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Does `work`, or fails; a process that dies in it may have had it done.
+    /// Runs `work` unless a fault is injected. If the process crashes during the call, `work` may or may not
+    /// have run.
     fn call<T>(
         &self,
         call: Call,
@@ -85,7 +80,7 @@ impl Running {
             Fate::Fails(failure) => Err(failure.error(call)),
             Fate::Dies(death) => {
                 if state.choices.flip() {
-                    // Whoever asked for it never learns what came of it.
+                    // The crashed caller never sees the result.
                     let _ = work(&mut state);
                 }
                 state.die(death);
@@ -189,12 +184,12 @@ struct RunningFile {
     disk: SimulatedDisk,
     run: u64,
     file: FileId,
-    /// As it was opened.
+    /// The path under which the file was opened.
     path: OsString,
 }
 
 impl RunningFile {
-    /// `work` is told what becomes of the call.
+    /// Runs `work`, passing it the outcome chosen for the call.
     fn call<T>(
         &self,
         call: Call,
@@ -219,7 +214,7 @@ impl RunningFile {
 }
 
 impl State {
-    /// Up to where a write gets that is to go from `from` to `to`.
+    /// Returns the offset that a write of `from..to` actually reaches.
     fn reach(&mut self, file: FileId, [from, to]: [u64; 2], fate: Fate) -> io::Result<u64> {
         let done = if fate == Fate::Done { to - from } else { self.part(to - from) };
         let len = self.image.file(file)?.len();
@@ -234,13 +229,13 @@ impl State {
             (Fate::Done, Some(Lie::Large)) if synced.len() >= LARGE_FILE_BYTES => synced.pretend_to_sync(),
             (Fate::Done, _) => synced.sync(),
             (Fate::Fails(_), _) => synced.fail_sync(self.choices.flip()),
-            // A power failure decides how far it was.
+            // If the power is lost, that decides how much was synced.
             (Fate::Dies(_), _) => {}
         }
         Ok(())
     }
 
-    /// What a bad medium makes of a read.
+    /// Applies media faults to a read.
     fn spoil_read(&mut self, file: FileId, buf: &mut [u8], offset: u64) -> io::Result<()> {
         const BLOCK: u64 = BLOCK_BYTES as u64;
         if self.choices.once_in(self.odds.rot) && !buf.is_empty() {
@@ -256,7 +251,7 @@ impl State {
             let spoiled = self.image.file_mut(file)?;
             spoiled.spoil(place / BLOCK, |block| flip(block.get_mut((place % BLOCK) as usize)));
         }
-        // Not twice running: nobody could tell that from what is there.
+        // Never twice in a row, which would be indistinguishable from the real content.
         let is_misread = self.choices.once_in(self.odds.misread) && !self.has_misread;
         self.has_misread = is_misread;
         if is_misread {

@@ -1,4 +1,4 @@
-//! The disk does what its fault model says, and nothing worse.
+//! Checks that the simulated disk injects exactly the faults of its model.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, IoSlice};
@@ -36,7 +36,7 @@ fn content(disk: &dyn Disk, name: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Everything that a power failure now could leave of a file.
+/// Returns every content that the file could have after a power loss.
 fn left(image: &Image, name: &str) -> BTreeSet<Option<Vec<u8>>> {
     let mut seen = BTreeSet::new();
     explore(10_000, |choices| {
@@ -110,7 +110,7 @@ fn of_what_is_not_synced_any_part_survives_and_all_of_what_is() {
     assert_eq!(left(&disk.image(), "f"), [None, Some(vec![1; 3 * BLOCK])].into(), "its name is not synced");
     process.sync_dir(Path::new("/d")).unwrap();
     assert_eq!(left(&disk.image(), "f").len(), 1);
-    // Two blocks, one of them in two versions.
+    // Write two blocks, one of them twice.
     write(file.as_ref(), &[2; 2 * BLOCK], BLOCK);
     write(file.as_ref(), &[3; BLOCK], BLOCK);
     let found = left(&disk.image(), "f");
@@ -124,7 +124,7 @@ fn of_what_is_not_synced_any_part_survives_and_all_of_what_is() {
     };
     let found: BTreeSet<_> = found.iter().map(blocks).collect();
     assert_eq!(found, [(1, 1, 1), (1, 1, 2), (1, 2, 1), (1, 2, 2), (1, 3, 1), (1, 3, 2)].into());
-    // A process that is only killed loses nothing.
+    // Killing the process loses nothing.
     assert_eq!(content(disk.start().as_ref(), "f").unwrap()[BLOCK], 3);
     assert!(file.sync_data().is_err(), "who was killed does nothing any more");
 }
@@ -158,7 +158,7 @@ fn a_published_file_is_the_old_one_or_the_new_one() {
     moments.iter().for_each(|moment| found.extend(left(&moment.image, "f")));
     assert_eq!(found, [Some(vec![1; 700]), Some(vec![2; 1300])].into());
     assert_eq!(left(&disk.image(), "f"), [Some(vec![2; 1300])].into());
-    // Without the sync in the middle it may be neither.
+    // Without the sync of the temporary file, the result may be neither version.
     disk.lie(Lie::Named(".new"));
     atomic_publish(process.as_ref(), &path("f"), &[3; 1300]).unwrap();
     assert!(left(&disk.image(), "f").len() > 2);

@@ -1,4 +1,5 @@
-//! One time for all machines, moved by whoever runs the simulation; each machine's wall clock may be off.
+//! Simulated time, shared by all machines and advanced by the simulation loop. Each machine's wall clock may
+//! be skewed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -6,10 +7,10 @@ use std::time::Duration;
 
 use hay_common::clock::Clock;
 
-/// 2026-01-01, in ms since 1970.
+/// The simulation's start, 2026-01-01, as Unix time in milliseconds.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// Simulated time since the beginning.
+/// Simulated time since the start of the run.
 #[derive(Debug, Default)]
 pub struct Time(AtomicU64);
 
@@ -27,7 +28,7 @@ impl Time {
 #[derive(Debug)]
 pub struct MachineClock {
     time: Arc<Time>,
-    /// By how much its wall clock is off, in ms.
+    /// The skew of its wall clock, in milliseconds.
     off_ms: AtomicI64,
 }
 

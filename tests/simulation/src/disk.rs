@@ -1,5 +1,5 @@
-//! The disk of a machine. Its fault model stands at the top of `simulated-disk/src/lib.rs`; of it machines have crashes, full disks
-//! and slow ones.
+//! A simulated machine's disk. Of the fault model in `simulated-disk/src/lib.rs`, the cluster uses crashes,
+//! full disks and slow disks.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use hay_simulated_disk::{Choices, Odds, SimulatedDisk};
 
 use crate::trace::Sum;
 
-/// So long a piece of work takes at most, on a disk as it usually is.
+/// Maximum latency of a piece of work on a healthy disk.
 pub const USUAL: Duration = Duration::from_millis(3);
 
-/// In the names of checkpoints, whole or being written.
+/// Occurs in the names of checkpoint files, including temporary ones.
 const CHECKPOINT: &str = ".checkpoint";
 
-/// An empty one. What is left to chance follows from `seed`.
+/// Creates an empty disk whose random choices derive from `seed`.
 pub fn new(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(Choices::seeded(seed));
     disk.set_odds(Odds { uncached: 5, ..Odds::default() });
@@ -21,8 +21,8 @@ pub fn new(seed: u64) -> SimulatedDisk {
     disk
 }
 
-/// The sum of all that is on it, but for what is in checkpoints: their order is that of the index's tables, whose hash has a seed of
-/// its own in each process. Nothing that reads them depends on it.
+/// Adds the disk's contents to `sum`, except the data of checkpoints. Their order follows the index's hash
+/// tables, which are seeded per process, and no reader depends on it.
 pub fn add(disk: &SimulatedDisk, sum: &mut Sum) {
     sum.add_number(disk.image().digest(|path| !path.to_string_lossy().contains(CHECKPOINT)));
 }

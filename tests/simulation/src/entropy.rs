@@ -1,6 +1,7 @@
-//! What a process takes from its kernel unasked: the seeds of the standard library's hash maps, from which tokio's
-//! `select!` draws too, and the time that HTTP/2 looks at for streams that were reset. The standard library asks for both
-//! by symbols that a program may put something in the place of, and this one does, for the simulation's thread alone.
+//! Removes implicit nondeterminism from the simulation: the seeds of the standard library's hash maps, which
+//! tokio's `select!` also uses, and the clock that HTTP/2 reads for reset streams. The standard library gets
+//! both through C library symbols. This module overrides them, and changes their behaviour only on the
+//! simulation's thread.
 #![expect(unsafe_code, reason = "symbols of the C library are replaced, and their buffers are raw")]
 
 use std::cell::Cell;
@@ -10,21 +11,22 @@ use std::time::Duration;
 use rustix::time::{ClockId, Timespec, clock_gettime as real_clock};
 
 thread_local! {
-    /// What the next numbers come from; `None` outside of the simulation.
+    /// The random generator's state; `None` outside the simulation.
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
-    /// The time; `None` outside of the simulation.
+    /// The simulated time; `None` outside the simulation.
     static NOW: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// From now on this thread's numbers follow from `seed`. To be called before it has made its first hash map.
+/// Makes this thread's randomness derive from `seed`. Must be called before the thread creates its first hash
+/// map.
 pub fn seed(seed: u64) {
     STATE.set(Some(seed));
     tick(Duration::ZERO);
 }
 
-/// From now on it is so late for this thread.
+/// Sets this thread's clock.
 pub fn tick(since_start: Duration) {
-    // Days into the machine's life: some take an instant and go back from it.
+    // Start days after boot, because some code subtracts durations from an instant.
     NOW.set(Some(Duration::from_secs(1_000_000) + since_start));
 }
 
@@ -37,7 +39,7 @@ fn next(state: u64) -> (u64, u64) {
     (state, z ^ (z >> 31))
 }
 
-/// Fills `bytes` with what follows from `state`; what follows in its turn.
+/// Fills `bytes` from the generator `state`, and returns the next state.
 pub fn fill(mut state: u64, bytes: &mut [u8]) -> u64 {
     for piece in bytes.chunks_mut(8) {
         let (then, number) = next(state);
@@ -47,16 +49,17 @@ pub fn fill(mut state: u64, bytes: &mut [u8]) -> u64 {
     state
 }
 
-/// In the place of `getrandom(2)`.
+/// Replaces `getrandom(2)`.
 ///
 /// # Safety
-/// As the C library's: `buffer` has room for `length` bytes.
+/// As for the C function, `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
     if length == 0 {
         return 0;
     }
-    // SAFETY: that there is room for so many bytes is the caller's promise, and a pointer to room is not null.
+    // SAFETY: the caller guarantees that `buffer` is valid for `length` bytes. As `length` is not zero, the
+    // pointer is not null.
     let buffer = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
     match STATE.get() {
         Some(state) => STATE.set(Some(fill(state, buffer))),
@@ -70,10 +73,10 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> i
     length as isize
 }
 
-/// In the place of `clock_gettime(2)`.
+/// Replaces `clock_gettime(2)`.
 ///
 /// # Safety
-/// As the C library's: `into` points to a time.
+/// As for the C function, `into` must point to a writable `Timespec`.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: i32, into: *mut Timespec) -> i32 {
     let time = match NOW.get() {
@@ -83,7 +86,7 @@ unsafe extern "C" fn clock_gettime(clock: i32, into: *mut Timespec) -> i32 {
             Err(_) => return -1,
         },
     };
-    // SAFETY: that it points to a time is the caller's promise.
+    // SAFETY: the caller guarantees that `into` points to a writable `Timespec`.
     unsafe { into.write(time) };
     0
 }

@@ -1,25 +1,35 @@
-//! The simulated cluster: real masters, real volume servers and their real clients in one thread, over a simulated network
-//! (turmoil), clock and disk. A seed decides everything that is left to chance; the same seed gives the same history.
+//! The simulated cluster: real masters, volume servers and clients in one thread, on a simulated network
+//! (turmoil), clock and disk. A seed determines every random choice, so the same seed gives the same history.
 //!
-//! Fault model. A machine's process is killed (its files keep everything), or its power fails (of what was not synced any
-//! part is lost: blocks, names, lengths); most of them in the middle of a change of its disk: of a write any first part is
-//! done, of anything else all or nothing. It starts again after a while on what is left, and may die again as it does. A
-//! killed process's connections end; of a machine without power nobody hears anything until it starts again. Once in a run
-//! a server may lose its disk and come back with an empty one. A link between two machines loses everything in one direction
-//! or both, or holds everything back and delivers it later, or is slow. A lost message breaks its connection for good, as
-//! nothing is sent again: the connections must be given up and made anew. A disk is slow, or a server's is full. The wall
-//! clock of a machine is an hour off. A process is told to stop.
+//! # Fault model
 //!
-//! Not simulated: damaged blocks and failing syncs (tests of their own crates have them), bytes changed on the way, full
-//! disks of masters, masters that lose their disks (a group's members never change), snapshots of the masters' log; a process
-//! that stands still and goes on (all machines have one monotonic time); threads (what a volume's own threads do beside its
-//! appender is done in between: checkpoints, zeroing, gathering); durability async; a needle sent twice under one name. A
-//! cut link refuses new connections at once, which a real one does not.
+//! - **Crashes.** A process is killed and its files keep everything, or its machine loses power and any part
+//!   of the unsynced blocks, directory entries and lengths is lost. Most crashes interrupt a disk change: a
+//!   write then leaves any prefix, and other changes are atomic. The process restarts after a while, and may
+//!   crash again during recovery.
+//! - **Failure detection.** A killed process's connections close. A machine without power stays silent until
+//!   it restarts.
+//! - **Network.** A link drops all messages in one or both directions, holds them and delivers them later, or
+//!   is slow. Nothing is retransmitted, so a lost message breaks its connection, which must be abandoned and
+//!   reopened.
+//! - **Disks.** A disk is slow, or a volume server's disk is full. Once per run, a volume server may lose its
+//!   disk and return with an empty one.
+//! - **Clocks.** A machine's wall clock is an hour off.
+//! - **Shutdown.** A process is asked to stop gracefully.
 //!
-//! One volume server's files alone, over the same disk, are the matter of `power.rs`.
+//! # Not simulated
 //!
-//! What must hold whatever happens stands in `cluster/judge.rs`, `cluster/compare.rs`, `cluster/writers.rs` and
-//! `cluster/grants.rs`.
+//! - Corrupt blocks and failed syncs, which other crates' tests cover, and corruption in transit.
+//! - Full or lost disks of masters, membership changes, and snapshots of the masters' log.
+//! - Paused processes, since all machines share one monotonic clock.
+//! - Thread interleavings. A volume's background work (checkpoints, preallocation, batching) runs between
+//!   appends.
+//! - Asynchronous durability, and a needle that is sent twice under one name.
+//!
+//! Unlike a real partition, a broken link refuses new connections immediately.
+//!
+//! The invariants are checked in `cluster/judge.rs`, `cluster/compare.rs`, `cluster/writers.rs` and
+//! `cluster/grants.rs`. `power.rs` tests a single volume server's files on the same simulated disk.
 
 #[cfg(test)]
 mod clock;

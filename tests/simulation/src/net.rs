@@ -1,4 +1,4 @@
-//! gRPC over turmoil's TCP: what dials, what accepts, and the record of what arrives.
+//! gRPC over turmoil's TCP: connectors, listeners, and tracing of the received bytes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,11 +24,12 @@ use crate::trace::Trace;
 thread_local! {
     /// The trace of the simulation that runs on this thread.
     static TRACE: RefCell<Option<Arc<Trace>>> = const { RefCell::new(None) };
-    /// The disks of the machines in it.
+    /// The disks of that simulation's machines, by address.
     static DISKS: RefCell<BTreeMap<IpAddr, SimulatedDisk>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// What a machine whose process has died in the middle of something still sends in that turn goes nowhere.
+/// Registers a machine's disk, so that anything its process sends after a crash in the same step is
+/// discarded.
 pub fn silent_once_dead(machine: IpAddr, disk: SimulatedDisk) {
     DISKS.with_borrow_mut(|disks| disks.insert(machine, disk));
 }
@@ -37,7 +38,7 @@ fn is_dead(machine: IpAddr) -> bool {
     DISKS.with_borrow(|disks| disks.get(&machine).is_some_and(SimulatedDisk::has_died))
 }
 
-/// What arrives is noted there from now on.
+/// Sets the trace that records received bytes.
 pub fn note_to(trace: Option<Arc<Trace>>) {
     TRACE.set(trace);
 }
@@ -97,7 +98,7 @@ fn connect(uri: Uri) -> Dialling {
     })
 }
 
-/// Connections to `address` (`MACHINE:PORT`), opened at their first use.
+/// Creates channels to `address` (`MACHINE:PORT`) that connect on first use.
 pub fn dial(address: &str) -> Result<Channels, AddressError> {
     let endpoint = transport::endpoint(address)?;
     let wire = |address: String| async move { io::Result::Ok(Wire(TcpStream::connect(address).await?)) };
@@ -107,7 +108,7 @@ pub fn dial(address: &str) -> Result<Channels, AddressError> {
     })
 }
 
-/// Takes `port` of the machine that this runs on; the connections that come to it.
+/// Listens on `port` of the current simulated machine, and yields the incoming connections.
 pub async fn listen(port: u16) -> io::Result<impl Stream<Item = io::Result<Wire>> + Send + 'static> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     Ok(futures::stream::unfold(listener, |listener| async move {

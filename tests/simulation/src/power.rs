@@ -1,5 +1,6 @@
-//! One volume server's files, the power failing in the middle of each change of its disk in turn, while a copy is filled or
-//! written anew: before the change, after it, or with a part of it done, and with any part of what was not synced lost.
+//! Power loss on one volume server while a replica is filled by a repair or rebuilt. The power fails at each
+//! disk change in turn (before it, during it or after it), and an arbitrary part of the unsynced data is
+//! lost.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -20,9 +21,9 @@ const VOLUME: VolumeId = VolumeId(7);
 const COOKIE: Cookie = Cookie(1);
 const MADE: Epoch = Epoch(3);
 const FILL: Epoch = Epoch(7);
-/// Needles that there are, by their keys.
+/// The keys of all needles in the volume.
 const ALL: Range<u128> = 0..8;
-/// What is lost is drawn anew for each.
+/// Number of seeds. Each loses different data.
 const SEEDS: u64 = 6;
 
 fn data(key: u128) -> Vec<u8> {
@@ -51,12 +52,12 @@ async fn holds(store: &Store, keys: Range<u128>, when: &str) {
     }
 }
 
-/// A sealed replica with these needles, where there are any.
+/// Creates a sealed replica with the needles `held`, unless that is empty.
 async fn prepare(machine: &SimulatedDisk, held: Range<u128>) {
     let store = open(machine, 1);
     if !held.is_empty() {
         store.create_replica(VOLUME, MADE, SizeClass::Small, &members()).unwrap();
-        // Several batches: each tells what of those before is synced.
+        // Use several batches, since each one records how much of the earlier data is synced.
         for key in held {
             assert_eq!(store.append(VOLUME, needles(key..key + 1, MADE)).await, [Ok(())]);
         }
@@ -69,7 +70,7 @@ fn members() -> Vec<NodeId> {
     (1..3).map(NodeId::from_random).collect()
 }
 
-/// Damages the last needle; the next start finds that, for no checkpoint covers it.
+/// Corrupts the last needle and removes the checkpoint, so that the next start detects it.
 fn damage(machine: &SimulatedDisk) {
     let disk = machine.start();
     let path = Path::new(DIR).join("00000007.vol");
@@ -84,7 +85,8 @@ fn damage(machine: &SimulatedDisk) {
     disk.sync_dir(Path::new(DIR)).unwrap();
 }
 
-/// Fills the volume with these needles, which may not be all that there were. Whether that was done.
+/// Fills the volume with the needles `keys`, which may be only some of the original ones. Returns whether the
+/// fill finished.
 async fn fill(store: &Store, keys: Range<u128>) -> bool {
     match store.begin_fill(VOLUME, FILL, SizeClass::Small, &members(), 0) {
         Ok(Begun::Done) => return true,
@@ -105,8 +107,8 @@ fn names(machine: &SimulatedDisk, part: &str) -> Vec<PathBuf> {
     image.paths().filter(|name| name.to_string_lossy().contains(part)).map(Path::to_owned).collect()
 }
 
-/// Fills what `before` has left, the power failing in each change in turn and once at the end. `judge` sees what the next start
-/// finds, and whether the volume had been filled.
+/// Runs a fill on the state that `before` prepares, cutting the power at each disk change in turn and once at
+/// the end. `judge` receives the restarted store and whether the fill had finished.
 fn wherever_power_fails(
     before: impl AsyncFn(&SimulatedDisk),
     keys: Range<u128>,
@@ -163,7 +165,7 @@ fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one() {
         prepare(machine, ALL).await;
         damage(machine);
     };
-    // Another copy has the damaged needle, or none has.
+    // Two cases: another replica has the corrupt needle, or none does.
     for keys in [ALL, 0..last] {
         let is_all = keys == ALL;
         wherever_power_fails(before, keys.clone(), async |machine, store, is_done, when| {
@@ -178,7 +180,7 @@ fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one() {
                 Err(error) => panic!("{when}: {error}"),
             }
             assert_eq!(names(machine, ".anew."), Vec::<PathBuf>::new(), "{when}");
-            // People may get something out of what nobody else has.
+            // If the rebuilt file is incomplete, the old one is kept for manual recovery.
             assert_eq!(names(machine, ".replaced-").len(), usize::from(is_new && !is_all), "{when}");
             assert!(fill(store, keys.clone()).await, "{when}: it can't be written anew any more");
             holds(store, keys.clone(), when).await;

@@ -1,8 +1,10 @@
-//! Many seeds, each in a process of its own; one of them twice; and rules broken on purpose.
+//! Runs many seeds, each in its own process. Also checks that runs are deterministic and that planted bugs
+//! are detected.
 //!
-//! In the environment: `HAY_SEED=N` with the test `one_seed` repeats seed `N`, `HAY_SABOTAGE=NAME` breaks a rule in it,
-//! `HAY_TRACE=FILE` writes all events down, `HAY_LOG=debug` logs what the processes say. `HAY_SOAK=1` runs ten thousand
-//! seeds, `HAY_SEEDS=N` so many, from `HAY_FIRST_SEED` on.
+//! Environment variables:
+//! - `HAY_SEED=N`, with the test `one_seed`, repeats seed `N`. `HAY_SABOTAGE=NAME` plants a bug in that run.
+//! - `HAY_TRACE=FILE` writes all events to a file, and `HAY_LOG=debug` enables the processes' logs.
+//! - `HAY_SOAK=1` runs 10,000 seeds. `HAY_SEEDS=N` runs `N` seeds, starting at `HAY_FIRST_SEED`.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -19,16 +21,17 @@ use crate::cluster::faults::Counts;
 use crate::cluster::run::run;
 use crate::cluster::sabotage::Sabotage;
 
-/// As many as fit into a minute on two cores, or little more.
+/// The default number of seeds, which takes about a minute on two cores.
 const SEEDS: u64 = 80;
 const SEEDS_OF_A_SOAK: u64 = 10_000;
-/// Seeds within which a broken rule must be found.
+/// Number of seeds within which a planted bug must be detected.
 const SEEDS_TO_FIND: u64 = 12;
-/// Each seed of which this is a factor is run twice, and must do the same.
+/// Seeds that are multiples of this run twice, to check determinism.
 const TWICE_EVERY: u64 = 100;
-/// A run that takes so much of a core's time goes round in circles: others take a second. How long that is depends on who else works.
+/// CPU time limit that detects a livelock; a normal run takes about a second. Wall time would depend on the
+/// machine's load.
 const CPU_SECONDS_MAX: u64 = 120;
-/// A run that takes longer hangs.
+/// Wall-clock limit that detects a hang.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
 fn number(name: &str) -> Option<u64> {
@@ -37,7 +40,7 @@ fn number(name: &str) -> Option<u64> {
         .map(|text| text.parse().unwrap_or_else(|_| panic!("{name}: {text:?} is no number")))
 }
 
-/// What a process says of its run.
+/// The statistics that a child process prints about its run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Said(BTreeMap<String, String>);
 
@@ -47,7 +50,7 @@ impl Said {
     }
 }
 
-/// The run of one seed, by itself. The other tests start it in processes of its own.
+/// Runs a single seed. The other tests start this test in child processes.
 #[test]
 fn one_seed() {
     if let Some(limit) = number("HAY_CPU_SECONDS") {
@@ -90,15 +93,15 @@ fn start(seed: u64, sabotage: Option<&str>) -> Child {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// Why a process did not say that all is well.
+/// A failed run of a child process.
 struct Failed {
-    /// What it said all the same.
+    /// The statistics that it printed, if any.
     said: Said,
-    /// All that it wrote.
+    /// Its complete output.
     text: String,
 }
 
-/// Reads what a process writes, on a thread of its own, and says when it has come to an end.
+/// Reads a process's output on a separate thread, and delivers it when the stream ends.
 fn reading(mut from: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     let (says, all) = mpsc::channel();
     std::thread::spawn(move || {
@@ -109,7 +112,7 @@ fn reading(mut from: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     all
 }
 
-/// Runs a seed in a process of its own.
+/// Runs a seed in a child process.
 fn in_a_process(seed: u64, sabotage: Option<&str>) -> Result<Said, Failed> {
     let mut child = start(seed, sabotage);
     let (out, err) = (reading(child.stdout.take().unwrap()), reading(child.stderr.take().unwrap()));
@@ -130,7 +133,7 @@ fn in_a_process(seed: u64, sabotage: Option<&str>) -> Result<Said, Failed> {
     }
 }
 
-/// As many at once as there are cores.
+/// Runs `work` for each seed, with one thread per core.
 fn each(seeds: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
     let next = AtomicU64::new(seeds.start);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -149,7 +152,7 @@ fn each(seeds: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
     });
 }
 
-/// What a seed shows that did not fail: enough must have happened in it.
+/// Checks that a passing run had enough activity to be meaningful.
 fn is_worth_something(said: &Said) -> Result<(), String> {
     let least = [("acknowledged", 20), ("reads", 10), ("leaderships", 1), ("kills", 6), ("compared", 20)];
     match least.into_iter().find(|(name, least)| said.number(name) < *least) {
@@ -158,7 +161,7 @@ fn is_worth_something(said: &Said) -> Result<(), String> {
     }
 }
 
-/// A seed, and of some whether it does the same again.
+/// Runs a seed. Failing seeds and a sample of the others run again, to check that the result repeats.
 fn judged(seed: u64) -> Result<Said, String> {
     let again = || in_a_process(seed, None).unwrap_or_else(|failed| failed.said);
     match in_a_process(seed, None) {
@@ -198,7 +201,8 @@ fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
         "seeds {failed:?} failed; the first is repeated by\n    {}",
         repeat(failed[0], None)
     );
-    // Runs in which nothing happens show nothing. A few alone may lack what is not in every seed.
+    // Check that enough faults and operations occurred. Skip this with few seeds, which may miss the rare
+    // events.
     if count >= SEEDS {
         let least = [
             ("acknowledged", 100),
@@ -235,7 +239,7 @@ fn the_same_seed_gives_the_same_history() {
     assert_ne!(digest(3), digest(4));
 }
 
-/// Some seed finds what is broken, and says so in one of these `words`.
+/// Asserts that some seed detects the planted bug `name`, with a message that contains one of `words`.
 #[track_caller]
 fn finds(name: &str, words: &[&str]) {
     let is_it = |text: &str| words.iter().any(|word| text.contains(word));
@@ -247,7 +251,7 @@ fn finds(name: &str, words: &[&str]) {
     println!("{name}: found by seed {seed}");
 }
 
-/// What the judge says of needles that are not where they must be.
+/// Part of the judge's message for a missing needle.
 const GONE: &str = "holds no such needle";
 
 #[test]
@@ -267,7 +271,7 @@ fn a_volume_server_that_says_synced_and_is_not_is_found() {
 
 #[test]
 fn a_master_that_says_synced_and_is_not_is_found() {
-    // The log itself knows what was durable, where some of it is left, and is not opened.
+    // If part of the log survives, it records how much was durable, and the master refuses to open it.
     finds(
         "lying-masters",
         &["bytes were durable there", "is not in the map", "both lead", "was leased in epoch"],

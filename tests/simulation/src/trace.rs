@@ -1,4 +1,4 @@
-//! All that happens, in its order, as one digest: two runs of a seed are the same where their digests are.
+//! A digest of all events in order. Two runs of a seed are identical if their digests match.
 
 use std::fmt;
 use std::fs::File;
@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use crate::clock::Time;
 
-/// A digest of 64 bits, quick to make: what is compared with it is two runs of one program, and nobody's malice. The
-/// step is that of the hash maps of Firefox and rustc (FxHash).
+/// A fast, non-cryptographic 64-bit digest, sufficient for comparing two runs of one program. It uses the
+/// FxHash step from Firefox and rustc.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sum(u64);
 
@@ -43,24 +43,25 @@ pub struct Trace {
 struct Seen {
     sum: Sum,
     events: u64,
-    /// Where the events go as text too, to look for the first that differs.
+    /// Optional text log of the events, for finding the first one that differs.
     text: Option<BufWriter<File>>,
 }
 
 impl Trace {
-    /// None yet. With `HAY_TRACE=FILE` in the environment they are written there too.
+    /// Creates an empty trace. If `HAY_TRACE=FILE` is set, events are also written to that file.
     pub fn new(time: Arc<Time>) -> Arc<Self> {
         let text = std::env::var_os("HAY_TRACE").map(|path| BufWriter::new(File::create(path).unwrap()));
         Arc::new(Self { time, seen: Mutex::new(Seen { sum: Sum::default(), events: 0, text }) })
     }
 
-    /// Something happened now.
+    /// Records an event at the current simulated time.
     pub fn note(&self, event: fmt::Arguments<'_>) {
         let line = event.to_string();
         self.add(line.as_bytes(), format_args!("{line}"));
     }
 
-    /// Bytes arrived. The most frequent event: no text is made of it unless somebody wants to read it.
+    /// Records received bytes. This is the most frequent event, so it is formatted only if the text log is
+    /// enabled.
     pub fn arrived(&self, there: SocketAddr, here: SocketAddr, bytes: &[u8]) {
         let mut sum = Sum::default();
         sum.add(bytes);
@@ -87,7 +88,7 @@ impl Trace {
         }
     }
 
-    /// The digest of all events so far, and how many there were.
+    /// Returns the digest and the number of the events so far.
     pub fn digest(&self) -> (Sum, u64) {
         let mut seen = self.seen.lock();
         if let Some(text) = &mut seen.text {

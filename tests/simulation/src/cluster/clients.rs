@@ -1,4 +1,4 @@
-//! A client of the whole cluster, as a gateway has one.
+//! A cluster client like the one in a gateway.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// For a process that starts on `machine`.
+    /// Creates the client of a process that starts on `machine`.
     pub fn start(world: &Arc<World>, machine: &Machine) -> Self {
         let Process { clock, random, .. } = machine.start();
         let peer = Peer { role: Role::Gateway, node: NodeId::from_random(random.u128()) };
@@ -46,7 +46,7 @@ impl Client {
         Ok((Needle { volume, key, cookie, length }, epoch))
     }
 
-    /// The bytes of a needle from the first of `places` that gives them.
+    /// Reads a needle from the first replica in `places` that returns it.
     pub async fn read_at(&self, places: impl Into<Places>, needle: &Needle) -> Result<Bytes, Failure> {
         match self.volumes.read(places, needle.range()).await? {
             Data::Whole(bytes) => Ok(bytes),
@@ -60,7 +60,7 @@ impl Client {
         }
     }
 
-    /// The same from wherever the map says that it is.
+    /// Reads a needle from the replicas listed in the volume map.
     pub async fn read(&self, needle: &Needle) -> Result<Bytes, Failure> {
         let places = self.master.locate(needle.volume).await?;
         let read = self.read_at(&places, needle).await;

@@ -1,4 +1,4 @@
-//! What the machines hold, looked at behind their services' backs.
+//! Checks that inspect the servers' state directly, bypassing their RPC services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::judge::whole;
 
 type Names = BTreeSet<(NeedleKey, Cookie, u32)>;
 
-/// The names that servers hold of a volume or of all.
+/// The needle names held, by server and volume.
 pub type Held = BTreeMap<(NodeId, VolumeId), Names>;
 
-/// The masters have the same state within this time once nothing happens any more.
+/// Time limit for the masters to converge once the cluster is idle.
 const AGREED: Duration = Duration::from_secs(30);
 
 fn names(server: &VolumeServer, volume: VolumeId) -> Option<Names> {
@@ -38,7 +38,7 @@ fn held_by(world: &World, member: &VolumeMember, volume: VolumeId) -> Option<Nam
     server(world, member.node).and_then(|server| names(&server, volume))
 }
 
-/// The bytes of a needle as a member has them.
+/// Reads a needle directly from a member's store.
 pub async fn read(world: &World, member: &VolumeMember, needle: &Needle) -> Result<Bytes, Failure> {
     let server = server(world, member.node)
         .ok_or_else(|| Failure::new(ErrorCode::Unavailable, "its server does not run"))?;
@@ -52,7 +52,7 @@ pub async fn read(world: &World, member: &VolumeMember, needle: &Needle) -> Resu
     read.map(|needle| needle.data).map_err(|error| Failure::new(code(&error), error.to_string()))
 }
 
-/// What all servers hold.
+/// Returns the needle names held by all running servers.
 pub fn held(world: &World) -> Held {
     let mut held = Held::new();
     for server in world.servers.iter().filter_map(|machine| machine.server.lock().clone()) {
@@ -63,7 +63,7 @@ pub fn held(world: &World) -> Held {
     held
 }
 
-/// What a server had once, it has still.
+/// Checks that every server still has all needles that it had in `before`.
 pub fn nothing_was_lost(world: &World, before: &Held) {
     let now = held(world);
     for (of, before) in before {
@@ -77,9 +77,10 @@ pub fn nothing_was_lost(world: &World, before: &Held) {
     }
 }
 
-/// What the sound copies of a volume hold: those that lack nothing, as far as their servers know, and can be written to. Any other
-/// is completed or written anew while a further copy is made, and is not copied from then (docs/design/replication.md). What it alone has was
-/// never acknowledged: that is on every sound copy.
+/// Returns the needle names of a volume's healthy replicas: those that are writable and, as far as their
+/// servers know, complete. Other replicas are completed or rebuilt during the repair and are not used as
+/// sources (see docs/design/replication.md). A needle that only they hold was never acknowledged, since
+/// acknowledged needles are on every healthy replica.
 pub fn held_by_sound_copies(world: &World, info: &VolumeInfo) -> Held {
     let is_sound = |member: &&VolumeMember| {
         let infos = server(world, member.node).map(|server| server.store().infos()).unwrap_or_default();
@@ -91,7 +92,8 @@ pub fn held_by_sound_copies(world: &World, info: &VolumeInfo) -> Held {
     whole(world, info).into_iter().filter(is_sound).filter_map(held).collect()
 }
 
-/// A server that has been filled with a volume has all that any sound copy had before. `before`: for each volume.
+/// Checks that each repaired replica has every needle that any healthy replica had. `before` holds those
+/// needles by volume.
 pub fn copies_have_all(
     world: &World,
     volumes: &BTreeMap<VolumeId, VolumeInfo>,
@@ -114,8 +116,8 @@ pub fn copies_have_all(
     }
 }
 
-/// Whoever holds a needle holds the bytes that were written under its name: those too that were never
-/// acknowledged, and that only some have.
+/// Checks that every replica has the correct bytes for each of its needles, including unacknowledged needles
+/// that only some replicas hold.
 pub async fn replicas_agree(world: &World, volumes: &BTreeMap<VolumeId, VolumeInfo>) {
     let acknowledged = world.history.acknowledged();
     let of = |needle: &Needle| (needle.volume, needle.key, needle.cookie, needle.length);
@@ -125,7 +127,7 @@ pub async fn replicas_agree(world: &World, volumes: &BTreeMap<VolumeId, VolumeIn
             let Some(server) = server(world, member.node) else { continue };
             for (key, cookie, length) in names(&server, info.id).unwrap_or_default() {
                 world.history.compared.fetch_add(1, Ordering::Relaxed);
-                // Those the judge has read.
+                // The judge has already read these.
                 if acknowledged.contains(&(info.id, key, cookie, length)) {
                     continue;
                 }
@@ -143,7 +145,7 @@ pub async fn replicas_agree(world: &World, volumes: &BTreeMap<VolumeId, VolumeIn
     }
 }
 
-/// Masters that have applied the same commands have the same state, and they all come to the last one.
+/// Checks that all masters reach the same log index and have the same state.
 pub async fn masters_agree(world: &World) {
     let began = world.time.now();
     loop {

@@ -1,4 +1,4 @@
-//! Every lease that any master grants: in one epoch a volume has the same servers, whoever says so.
+//! Checks every lease that any master grants: within one epoch, a volume must always have the same servers.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::World;
 
-/// A master whose grants are noted.
+/// A master wrapper that records the leases it grants.
 pub struct Watched {
     pub inner: Arc<MasterCore>,
     pub world: Arc<World>,

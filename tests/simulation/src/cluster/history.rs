@@ -1,4 +1,4 @@
-//! What was acknowledged, and what should never have happened.
+//! Records acknowledged writes and invariant violations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use crate::entropy;
 use crate::trace::Trace;
 
-/// A needle that was acknowledged.
+/// An acknowledged needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Needle {
     pub volume: VolumeId,
@@ -35,43 +35,43 @@ impl Needle {
     }
 }
 
-/// The bytes of the content of that key.
+/// Generates the content for a key deterministically.
 pub fn data(key: NeedleKey, length: u32) -> Bytes {
     let mut bytes = vec![0; length as usize];
     entropy::fill(key.0 as u64, &mut bytes);
     bytes.into()
 }
 
-/// A writer that is at something.
+/// A guard that counts a writer's operation as in flight.
 pub struct AtWork<'a>(&'a AtomicUsize);
 
 impl Drop for AtWork<'_> {
-    /// Also where it is killed.
+    /// Also runs when the writer is killed.
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// What is known of one run.
+/// The observations of one run.
 pub struct History {
     trace: Arc<Trace>,
     acknowledged: Mutex<Vec<Needle>>,
     violations: Mutex<Vec<String>>,
-    /// The servers of a volume in an epoch, as whichever master leased it first.
+    /// The servers of each volume and epoch, according to the first lease granted.
     pub(super) grants: Mutex<BTreeMap<(VolumeId, Epoch), Vec<String>>>,
-    /// Who led in a term.
+    /// The leader of each term.
     leaders: Mutex<BTreeMap<u64, String>>,
-    /// Writers that are at something.
+    /// Number of writer operations in flight.
     busy: AtomicUsize,
-    /// Reads that gave what was written.
+    /// Reads that returned the written bytes.
     pub reads: AtomicUsize,
-    /// Volumes that were sealed in the end.
+    /// Volumes that were sealed at the end of the run.
     pub sealed: AtomicUsize,
-    /// Repairs that were begun.
+    /// Repairs that were started.
     pub repairs: AtomicUsize,
-    /// Needles that a fenced replica refused.
+    /// Needles rejected by a fenced replica.
     pub fenced: AtomicUsize,
-    /// Needles that servers hold, acknowledged or not.
+    /// Stored needles covered by the final comparison, acknowledged or not.
     pub compared: AtomicUsize,
 }
 
@@ -105,7 +105,7 @@ impl History {
         self.acknowledged.lock().clone()
     }
 
-    /// Any needle that was acknowledged, if there is one.
+    /// Picks a random acknowledged needle, if there is one.
     pub fn any(&self, rng: &mut StdRng) -> Option<Needle> {
         let acknowledged = self.acknowledged.lock();
         (!acknowledged.is_empty()).then(|| acknowledged[rng.random_range(0..acknowledged.len())])
@@ -123,7 +123,7 @@ impl History {
         self.violations.lock().clone()
     }
 
-    /// A master says that it leads in a term.
+    /// Records that a master claims to be the leader of `term`.
     pub fn leads(&self, term: u64, master: &str) {
         let mut leaders = self.leaders.lock();
         let before = leaders.get(&term).cloned();
@@ -141,13 +141,13 @@ impl History {
         self.leaders.lock().len()
     }
 
-    /// A writer is at something until what this gives is dropped.
+    /// Counts an operation as in flight until the guard is dropped.
     pub fn at_work(&self) -> AtWork<'_> {
         self.busy.fetch_add(1, Ordering::Relaxed);
         AtWork(&self.busy)
     }
 
-    /// How many writers are at something.
+    /// The number of writer operations in flight.
     pub fn busy(&self) -> usize {
         self.busy.load(Ordering::Relaxed)
     }

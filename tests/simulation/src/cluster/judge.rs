@@ -1,10 +1,10 @@
-//! What must hold once everything is healed.
+//! The checker ("judge") for the properties that must hold after all faults have ended.
 //!
-//! 1. Writing goes on soon.
-//! 2. Every needle that was acknowledged is read with its bytes from *every* replica of its volume that the map calls whole,
-//!    so no two of them hold different contents of it; and again after all machines have lost their power at once.
-//! 3. Every volume that lacks a copy can be repaired, and the copy has them all too.
-//! 4. What the machines hold behind their services agrees: see `compare.rs`.
+//! 1. Writes resume promptly.
+//! 2. Every acknowledged needle can be read with the correct bytes from *every* replica that the map lists as
+//!    complete. This is checked again after a cluster-wide power loss.
+//! 3. Every under-replicated volume can be repaired, and the new replica has all those needles.
+//! 4. The servers' internal states agree; see `compare.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,16 +23,16 @@ use super::history::Needle;
 use super::writers::is_definite;
 use super::{Stage, World};
 
-/// Writing goes on within this time. The longest wait is for a server that was suspected: 30 s.
+/// Time limit for writes to resume. The longest delay is the 30 s for which a suspected server is avoided.
 const WRITES_AGAIN: Duration = Duration::from_secs(45);
-/// So long a server may take to be heard again, and what was asked for to be finished.
+/// Time limit for all servers to send heartbeats again and for pending operations to finish.
 const SETTLED: Duration = Duration::from_secs(60);
-/// So long a volume may take to be repaired.
+/// Time limit for the repairs.
 const REPAIRED: Duration = Duration::from_secs(60);
-/// Needles that are read at once.
+/// Number of concurrent reads.
 const READS_AT_ONCE: usize = 16;
 
-/// The judge's process. It sets the stages after [`Stage::Healed`].
+/// The judge's process. It drives the stages after [`Stage::Healed`].
 pub async fn judge(world: Arc<World>) -> turmoil::Result {
     while world.stage() < Stage::Healed {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -41,7 +41,7 @@ pub async fn judge(world: Arc<World>) -> turmoil::Result {
     writing_goes_on(&world, &client).await;
     world.enter(Stage::Quiet);
     all_settle(&world, &client).await;
-    // The services are asked once, after the dark: that is work.
+    // Reads through the services are expensive, so they are done only after the power loss.
     let all = world.history.acknowledged();
     what_was_acknowledged_is_there(&world, &client, Ask::Stores, all, "after everything was healed").await;
     let held = compare::held(&world);
@@ -68,7 +68,7 @@ pub async fn judge(world: Arc<World>) -> turmoil::Result {
 
 async fn writing_goes_on(world: &World, client: &Client) {
     let began = world.time.now();
-    // One of each class of volumes.
+    // One write for each size class.
     for (key, length) in [(1, 1_000), (2, 300 << 10)] {
         loop {
             match client.store(NeedleKey(key), length).await {
@@ -91,7 +91,7 @@ async fn writing_goes_on(world: &World, client: &Client) {
     world.trace.note(format_args!("writing went on after {took:?}"));
 }
 
-/// Writers have ended, and every server is heard.
+/// Waits until the writers are idle and the masters consider every server alive.
 async fn all_settle(world: &World, client: &Client) {
     let began = world.time.now();
     loop {
@@ -132,7 +132,7 @@ async fn what_was_acknowledged_is_there(
     when: &str,
 ) {
     let mut why = String::new();
-    // A server may have come back just now, and a volume may have lost a member while it was looked at.
+    // Retry, because a server may have just restarted, or a volume may have lost a member during the check.
     for _ in 0..20 {
         let volumes = match map(client).await {
             Ok(volumes) => volumes,
@@ -169,25 +169,25 @@ async fn what_was_acknowledged_is_there(
     world.history.violation(format_args!("{when}: {count} needles, {first:?} among them: {why}"));
 }
 
-/// Who is asked for a needle.
+/// How the replicas of a needle are read.
 #[derive(Clone, Copy)]
 enum Ask {
-    /// One replica over the network, and what is behind the others.
+    /// One replica over the network, and the others directly from their stores.
     Services,
-    /// What is behind all of them.
+    /// All replicas directly from their stores.
     Stores,
 }
 
-/// Why a needle is not whole everywhere.
+/// Why a needle could not be verified on every replica.
 enum Lack {
-    /// Somebody says that it is not there, or gives something else.
+    /// A replica reports it as absent or returns wrong data.
     Definite(String),
-    /// Somebody can't be asked.
+    /// A replica is temporarily unavailable.
     ForNow(String),
 }
 
-/// The members of a volume that should have all of it: not those that are being filled or completed. The one whose disk was
-/// lost is no more.
+/// Returns the members that should hold the complete volume. Excludes members under repair and the server
+/// whose disk was lost.
 pub fn whole<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     let wiped = *world.wiped.lock();
     let is_whole =
@@ -195,8 +195,8 @@ pub fn whole<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     info.members.iter().filter(is_whole).collect()
 }
 
-/// Who must give what was acknowledged: the whole members, or where the disk of the last one was lost the one that was being
-/// completed from it (docs/design/replication.md).
+/// Returns the members that must serve every acknowledged needle: the complete ones or, if the last of those
+/// lost its disk, those that were being completed from it (see docs/design/replication.md).
 fn readable<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     let whole = whole(world, info);
     if !whole.is_empty() {
@@ -206,7 +206,7 @@ fn readable<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     info.members.iter().filter(|member| member.completing && Some(member.node) != wiped).collect()
 }
 
-/// Whether everybody gives the needle who must.
+/// Checks that every member that must have the needle returns it.
 async fn is_whole(
     world: &World,
     client: &Client,
@@ -221,7 +221,7 @@ async fn is_whole(
         return Err(Lack::ForNow("its volume has no member that can be read".to_owned()));
     }
     let data = needle.data();
-    // What is the service's is the same for all replicas: each answers for its share of the needles.
+    // All replicas run the same service code, so each serves only a share of the needles over the network.
     let asked = needle.key.0 as usize % whole.len();
     for (place, member) in whole.into_iter().enumerate() {
         let read = match ask {
@@ -247,7 +247,7 @@ async fn is_whole(
     Ok(())
 }
 
-/// Has every volume repaired that lacks a copy. Which there were.
+/// Repairs all under-replicated volumes and returns their ids.
 async fn repair_all(world: &World, client: &Client) -> BTreeSet<VolumeId> {
     let began = world.time.now();
     let mut before: BTreeMap<VolumeId, Held> = BTreeMap::new();
@@ -256,7 +256,8 @@ async fn repair_all(world: &World, client: &Client) -> BTreeSet<VolumeId> {
             Ok(volumes) => {
                 let is_sealed = |info: &&VolumeInfo| info.state == VolumeState::Sealed;
                 world.history.sealed.store(volumes.values().filter(is_sealed).count(), Ordering::Relaxed);
-                // One that never was everywhere was never leased, and waits for its servers until all are there.
+                // A volume that is still being created was never leased. It waits for all its servers and
+                // needs no repair.
                 let lacks = |info: &&VolumeInfo| {
                     info.state != VolumeState::Creating
                         && whole(world, info).len() < usize::from(world.copies)

@@ -1,4 +1,4 @@
-//! The machines, and the processes that run on them: put together as `hay master` and `hay volume-server` are.
+//! The simulated machines and their processes, which are assembled like `hay master` and `hay volume-server`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,10 +26,10 @@ use super::{World, grants, replicas};
 use crate::clock::{MachineClock, Time};
 use crate::{disk, net};
 
-/// Small, so that volumes fill up, grow and are checkpointed within a minute.
+/// Small, so that volumes grow, get checkpointed and fill up within a minute.
 const VOLUME_BYTES_MAX: u64 = 4 << 20;
 
-/// What outlives the processes of one machine.
+/// The state of one machine that outlives its processes.
 pub struct Machine {
     pub name: String,
     port: u16,
@@ -37,17 +37,18 @@ pub struct Machine {
     pub disk: SimulatedDisk,
     pub clock: Arc<MachineClock>,
     runs: AtomicU64,
-    /// The master that runs here.
+    /// The master running on this machine, if any.
     pub master: Mutex<Option<Arc<MasterCore>>>,
-    /// The volume server that runs here.
+    /// The volume server running on this machine, if any.
     pub server: Mutex<Option<Arc<VolumeServer>>>,
-    /// Asks the process of now to end in order: one of its own for each, since one that is never heard must not reach the next.
+    /// Requests a graceful shutdown. Each process gets a new one, so that an unconsumed notification cannot
+    /// reach the next process.
     stop: Mutex<Arc<Notify>>,
-    /// It has ended so.
+    /// Whether the process has shut down gracefully.
     pub has_stopped: AtomicBool,
 }
 
-/// What a process is started with.
+/// The dependencies passed to a new process.
 pub struct Process {
     pub disk: SharedDisk,
     pub clock: SharedClock,
@@ -71,12 +72,12 @@ impl Machine {
         }
     }
 
-    /// Where the process on it is reached.
+    /// The address on which the machine's process listens.
     pub fn address(&self) -> String {
         format!("{}:{}", self.name, self.port)
     }
 
-    /// A process starts here.
+    /// Creates the dependencies for a new process on this machine.
     pub fn start(&self) -> Process {
         let run = self.runs.fetch_add(1, Ordering::Relaxed);
         self.has_stopped.store(false, Ordering::Relaxed);
@@ -90,30 +91,30 @@ impl Machine {
         }
     }
 
-    /// Whether its process has got so far that it serves.
+    /// Whether the process has finished starting and serves requests.
     pub fn serves(&self) -> bool {
         self.master.lock().is_some() || self.server.lock().is_some()
     }
 
-    /// The process is asked to end in order.
+    /// Requests a graceful shutdown.
     pub fn tell_to_stop(&self) {
         self.stop.lock().notify_one();
     }
 
-    /// The process is gone, or will be at once.
+    /// Drops the references to a process that has crashed or is about to.
     pub fn forget(&self) {
         self.master.lock().take();
         self.server.lock().take();
     }
 
-    /// What a process does when it has ended in order: whoever runs the simulation takes it away.
+    /// Marks a graceful shutdown as complete, then waits for the simulation loop to remove the process.
     async fn ended(&self) -> turmoil::Result {
         self.has_stopped.store(true, Ordering::Relaxed);
         std::future::pending().await
     }
 }
 
-/// The servers' addresses, each with connections to it.
+/// Returns clients for all volume servers, by address.
 pub fn peers(world: &World, credentials: &Credentials) -> Peers {
     let peers = Peers::new(None);
     for server in &world.servers {
@@ -123,7 +124,7 @@ pub fn peers(world: &World, credentials: &Credentials) -> Peers {
     peers
 }
 
-/// The masters, not called yet.
+/// Returns lazily connected channels to the masters.
 pub fn members(world: &World) -> Members {
     let dialled = world.master_addresses().into_iter().map(|address| {
         let channels = net::dial(&address).unwrap();
@@ -132,7 +133,7 @@ pub fn members(world: &World) -> Members {
     Members::over(dialled.collect()).unwrap()
 }
 
-/// The end of a process. One that finds itself without a disk because its machine has died says nothing any more.
+/// Handles a process's exit. An error caused by the machine's simulated crash is not reported.
 async fn end_of(machine: &Machine, ended: turmoil::Result) -> turmoil::Result {
     match ended {
         Err(_) if machine.disk.has_died() => std::future::pending().await,
@@ -140,13 +141,13 @@ async fn end_of(machine: &Machine, ended: turmoil::Result) -> turmoil::Result {
     }
 }
 
-/// The process of master `n`.
+/// Runs master `n`.
 pub async fn master(world: Arc<World>, n: usize) -> turmoil::Result {
     let machine = world.masters[n].clone();
     end_of(&machine, run_master(world, &machine, n).await).await
 }
 
-/// The process of volume server `n`.
+/// Runs volume server `n`.
 pub async fn volume_server(world: Arc<World>, n: usize) -> turmoil::Result {
     let machine = world.servers[n].clone();
     end_of(&machine, run_volume_server(world, &machine).await).await
@@ -155,7 +156,8 @@ pub async fn volume_server(world: Arc<World>, n: usize) -> turmoil::Result {
 async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::Result {
     let incoming = net::listen(machine.port).await?;
     let Process { disk, clock, random, stop } = machine.start();
-    // A range of its own for each, and drawn here: openraft would draw from the machine's randomness.
+    // Give each master its own election timeout range and draw from it here, because openraft would use the
+    // system's randomness.
     let draw = Duration::from_millis(600 + 250 * n as u64 + u64::from(random.u32() % 100));
     let config = MasterConfig {
         address: machine.address(),

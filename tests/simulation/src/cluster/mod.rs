@@ -1,4 +1,5 @@
-//! Three masters, three to five volume servers, and who writes, reads and judges.
+//! The simulated cluster: three masters, three to five volume servers, writers that also read, and a checker
+//! (the "judge").
 
 pub mod clients;
 pub mod compare;
@@ -30,24 +31,24 @@ use sabotage::Sabotage;
 pub const MASTERS: usize = 3;
 pub const WRITERS: usize = 2;
 
-/// How many servers there are and on how many of them a volume is, each as often as it stands here.
+/// Cluster sizes as (volume servers, replicas per volume). A repeated entry is chosen more often.
 const SIZES: [(usize, u8); 4] = [(3, 2), (3, 2), (4, 3), (5, 3)];
 
-/// How far a run is.
+/// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Stage {
-    /// Writers write, and everything fails.
+    /// Writers are active while faults are injected.
     Faults,
-    /// Nothing fails any more; writers go on, more slowly.
+    /// Faults have ended, and writers continue at a lower rate.
     Healed,
-    /// Writers finish what they are at.
+    /// Writers finish their operations in flight.
     Quiet,
-    /// All masters and servers lose their power at once.
+    /// All masters and volume servers lose power at once.
     Dark,
-    /// They run again.
+    /// The machines have restarted.
     Risen,
-    /// The judge has seen everything.
+    /// The judge has finished its checks.
     Done,
 }
 
@@ -55,10 +56,10 @@ impl Stage {
     const ALL: [Self; 6] = [Self::Faults, Self::Healed, Self::Quiet, Self::Dark, Self::Risen, Self::Done];
 }
 
-/// All that outlives the processes of a run.
+/// The state of a run that outlives its processes.
 pub struct World {
     pub seed: u64,
-    /// On how many servers a volume is.
+    /// Number of replicas per volume.
     pub copies: u8,
     pub time: Arc<Time>,
     pub trace: Arc<Trace>,
@@ -69,7 +70,7 @@ pub struct World {
     pub judge: Arc<Machine>,
     pub history: History,
     pub sabotage: Option<Sabotage>,
-    /// The server whose disk was lost: it came back as another.
+    /// The former id of the server whose disk was lost. It restarts with a new id.
     pub wiped: Mutex<Option<NodeId>>,
     stage: AtomicU8,
 }
@@ -121,12 +122,12 @@ impl World {
         self.masters.iter().map(|machine| machine.address()).collect()
     }
 
-    /// All machines but the judge's: masters, servers, writers.
+    /// All machines except the judge's, in the order masters, volume servers, writers.
     pub fn machines(&self) -> impl Iterator<Item = &Arc<Machine>> {
         self.masters.iter().chain(&self.servers).chain(&self.writers)
     }
 
-    /// How many of them have disks that count: masters and servers, the first ones.
+    /// The number of machines with durable state: the masters and volume servers, which come first.
     pub fn mortal(&self) -> usize {
         self.masters.len() + self.servers.len()
     }

@@ -1,4 +1,4 @@
-//! What volume servers answer to one another: counted, and where a rule is broken on purpose, changed.
+//! Intercepts replication replies between volume servers, to count them and to plant bugs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,16 +20,16 @@ use tonic::{Request, Response, Status, Streaming};
 use super::World;
 use super::sabotage::Sabotage;
 
-/// So much later a hasty replica stores what it has acknowledged.
+/// Under `Sabotage::Hasty`, the delay between acknowledging a needle and storing it.
 const HASTE: Duration = Duration::from_millis(200);
 
-/// A volume server whose answers to others are seen.
+/// A volume server wrapper that intercepts its replies.
 pub struct Watched {
     pub inner: Arc<VolumeServer>,
     pub world: Arc<World>,
 }
 
-/// Whether a replica refuses because the volume is sealed there, or in a later epoch.
+/// Whether a replica rejected an append because it has sealed the volume or has a later epoch.
 fn is_fenced(failure: &Failure) -> bool {
     match ErrorCode::parse(&failure.code) {
         Some(ErrorCode::StaleEpoch) => true,
@@ -39,7 +39,7 @@ fn is_fenced(failure: &Failure) -> bool {
 }
 
 impl Watched {
-    /// What is said in the place of `refusal`.
+    /// Counts fencing rejections and returns the result to send, which hides them under `Sabotage::Yielding`.
     fn seen(&self, refusal: Option<Failure>) -> Option<Failure> {
         if !refusal.as_ref().is_some_and(is_fenced) {
             return refusal;

@@ -1,4 +1,4 @@
-//! One run: a cluster from a seed, on a thread of its own.
+//! Runs one simulated cluster from a seed, on its own thread.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use crate::clock::EPOCH_MS;
 use crate::trace::Sum;
 use crate::{disk, entropy, net};
 
-/// Everything moves by so much at a time; a message takes at least so long.
+/// The simulation's time step, and thus the minimum message latency.
 const TICK: Duration = Duration::from_millis(10);
-/// So long everything fails.
+/// Duration of the fault phase.
 const FAULTS: Duration = Duration::from_secs(40);
-/// The judge has come to an end so long after it.
+/// Time limit for the judge, counted from the end of the fault phase.
 const JUDGED: Duration = Duration::from_secs(400);
 
 thread_local! {
-    /// Something panicked on this thread: tokio keeps that to itself.
+    /// Whether a task panicked on this thread. tokio would otherwise hide it.
     static PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// Of all events, and of what is on all disks in the end.
+    /// A digest of all events and of the final contents of all disks.
     pub digest: Sum,
     pub events: u64,
     pub acknowledged: usize,
@@ -45,12 +45,12 @@ pub struct Outcome {
     pub leaderships: usize,
     pub counts: Counts,
     pub simulated: Duration,
-    /// What should never have happened.
+    /// The invariant violations found.
     pub violations: Vec<String>,
 }
 
-/// Runs `seed` on a fresh thread, which has nothing in its memory that does not follow from it. Two runs give the same only
-/// in processes of their own: libraries count things in statics.
+/// Runs `seed` on a new thread, so that all thread-local state derives from the seed. Two runs are identical
+/// only in separate processes, because libraries keep counters in statics.
 pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -164,7 +164,7 @@ fn build(world: &Arc<World>) -> Sim<'static> {
     sim
 }
 
-/// In one term one master leads.
+/// Checks that each term has at most one leader.
 fn who_leads(world: &World) {
     for machine in &world.masters {
         let term = machine.master.lock().as_ref().and_then(|master| *master.group().leading().borrow());

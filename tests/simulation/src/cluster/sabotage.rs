@@ -1,15 +1,16 @@
-//! Rules broken on purpose: a simulation that does not find these finds nothing.
+//! Deliberately planted bugs, which verify that the simulation can detect real ones.
 
-/// What is broken.
+/// A planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sabotage {
-    /// A fenced replica, which has sealed the volume or is in a later epoch, says that it has stored what it has refused.
+    /// A fenced replica, which has sealed the volume or has a later epoch, acknowledges appends that it
+    /// rejected.
     Yielding,
-    /// A replica says at once that it has stored needles, and stores them only then: if nothing comes in between.
+    /// A replica acknowledges needles immediately and stores them later, unless a fault intervenes.
     Hasty,
-    /// The disks of the volume servers say that they have synced, and have not.
+    /// The volume servers' disks falsely report syncs.
     LyingServers,
-    /// The disks of the masters do.
+    /// The masters' disks falsely report syncs.
     LyingMasters,
 }
 

@@ -1,4 +1,4 @@
-//! Who writes and reads all the time, whatever happens.
+//! The client workload, which writes and reads continuously during all faults.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,10 +15,10 @@ use super::clients::Client;
 use super::history::Needle;
 use super::{Stage, World};
 
-/// Contents on their way at once, from one writer.
+/// Concurrent writes per writer.
 const TASKS: usize = 3;
 
-/// The process of writer `n`.
+/// Runs writer `n`.
 pub async fn writer(world: Arc<World>, n: usize) -> turmoil::Result {
     let client = Arc::new(Client::start(&world, &world.writers[n]));
     let mut tasks = tokio::task::JoinSet::new();
@@ -41,7 +41,7 @@ async fn pause(rng: &mut StdRng, ms: std::ops::Range<u64>) {
     tokio::time::sleep(Duration::from_millis(rng.random_range(ms))).await;
 }
 
-/// Mostly small, some on the other side of each border.
+/// Picks a content length: mostly small, but sometimes above each size threshold.
 pub fn length(rng: &mut StdRng) -> u32 {
     match rng.random_range(0..1_000) {
         0..840 => rng.random_range(1..3_000),
@@ -68,7 +68,7 @@ async fn write(world: Arc<World>, client: Arc<Client>) {
     }
 }
 
-/// What was acknowledged is never read otherwise than it was written, and nobody ever says that it is not there.
+/// Checks that reads of acknowledged needles never return wrong bytes or report them as absent.
 async fn read(world: Arc<World>, client: Arc<Client>) {
     let mut rng = rng(client.random.as_ref());
     while world.stage() <= Stage::Healed {
@@ -78,7 +78,7 @@ async fn read(world: Arc<World>, client: Arc<Client>) {
             see(&world, &client, "a replica", &needle, client.read(&needle).await);
             continue;
         }
-        // Each replica alone: with several the first good answer hides what the others say.
+        // Read each replica separately, since otherwise the first good reply would hide the others.
         let Ok(addresses) = client.master.locate(needle.volume).await else { continue };
         for address in addresses.all() {
             let read = client.read_at(std::slice::from_ref(address), &needle).await;
@@ -89,7 +89,8 @@ async fn read(world: Arc<World>, client: Arc<Client>) {
     }
 }
 
-/// Whether a read gave what was written. What else it may have given is that whoever has it can't be asked now.
+/// Returns whether a read returned the written bytes. Anything else, except a transient failure, is a
+/// violation.
 fn see(world: &World, client: &Client, replica: &str, needle: &Needle, read: Result<Bytes, Failure>) -> bool {
     let name = &client.name;
     match read {
@@ -103,18 +104,18 @@ fn see(world: &World, client: &Client, replica: &str, needle: &Needle, read: Res
         Err(failure) if is_definite(&failure) => {
             world.history.violation(format_args!("{name} read {needle:?} from {replica}: {failure}"));
         }
-        // Those who have it may all be away.
+        // All replicas may be unavailable.
         Err(_) => {}
     }
     false
 }
 
-/// Whether it says that a needle is not there, or not whole.
+/// Whether the failure reports a needle as absent or corrupt.
 pub fn is_definite(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt)
 }
 
-/// An operator who has volumes repaired while everything fails.
+/// Simulates an operator who requests repairs during the fault phase.
 async fn repair(world: Arc<World>, client: Arc<Client>) {
     let mut rng = rng(client.random.as_ref());
     while world.stage() == Stage::Faults {

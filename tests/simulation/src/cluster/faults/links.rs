@@ -1,4 +1,4 @@
-//! Links between machines: what is wrong with them, and how a machine falls silent.
+//! Network faults: failures of links between machines, and machines that go silent after a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,28 +9,30 @@ use turmoil::Sim;
 use super::Place;
 use crate::cluster::World;
 
-/// What is wrong with a link.
+/// A link fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bad {
-    /// Loses everything.
+    /// Drops all messages.
     Cut,
-    /// Loses what goes from the first to the second.
+    /// Drops messages from the first machine to the second.
     OneWay,
-    /// Holds everything back.
+    /// Holds all messages until the fault ends.
     Held,
-    /// Takes so long.
+    /// Delays messages by this latency.
     Slow(Duration),
 }
 
-/// As fast as links usually are, as far as turmoil lets it be said of one.
+/// The latency restored to a healthy link. It approximates the default, since turmoil takes only a fixed
+/// latency per link.
 const USUAL: Duration = Duration::from_millis(5);
 
-/// All that are not as they should be.
+/// The links that are currently faulty.
 #[derive(Default)]
 pub struct Links {
-    /// Never the same two machines in both orders.
+    /// Each link's fault and its end time. A pair of machines never appears in both orders.
     bad: BTreeMap<(Place, Place), (Bad, Duration)>,
-    /// Machines without power, and to whom their links are held back: nobody hears that they are gone.
+    /// Machines without power, each with the peers to which its links are held, so that they see no
+    /// connection reset.
     silent: BTreeMap<Place, BTreeSet<String>>,
 }
 
@@ -43,8 +45,8 @@ impl Links {
         [(a, b), (b, a)].into_iter().find(|link| self.bad.contains_key(link))
     }
 
-    /// Makes a link bad. One that is bad already stays as it is, and this says so; so does one to a silent machine where its
-    /// two directions would fare differently, or as they do already.
+    /// Injects a fault on a link. Does nothing and returns false if the link is already faulty, or if a
+    /// machine on it is silent and the fault is `OneWay` or `Held`.
     pub fn harm(
         &mut self,
         sim: &mut Sim<'_>,
@@ -70,7 +72,7 @@ impl Links {
         true
     }
 
-    /// The same, whatever was wrong with it before.
+    /// Like `harm`, but replaces any existing fault on the link.
     pub fn harm_anyhow(
         &mut self,
         sim: &mut Sim<'_>,
@@ -103,7 +105,8 @@ impl Links {
         }
     }
 
-    /// The process on a machine without power is taken away: what it had sent arrives, but no word of its connections' end.
+    /// Crashes a machine that lost power. Messages already sent are delivered, but peers are not notified
+    /// that its connections closed.
     pub fn crash_silently(&mut self, sim: &mut Sim<'_>, world: &World, place: Place) {
         let own = name(world, place);
         let all = world.machines().map(|machine| machine.name.as_str()).chain([world.judge.name.as_str()]);
@@ -134,13 +137,15 @@ impl Links {
         self.silent.insert(place, others);
     }
 
-    /// A machine has power again: those that still speak to its last run hear that there is none.
+    /// Releases the links of a machine that has power again. Peers of its previous process now see their
+    /// connections reset.
     pub fn speak_again(&mut self, sim: &mut Sim<'_>, world: &World, place: Place) {
         let own = name(world, place);
         for other in self.silent.remove(&place).unwrap_or_default() {
             let at = world.machines().position(|machine| machine.name == other);
             let others = at.and_then(|at| self.silent.get_mut(&at));
-            // Only that one frees the link then. It may have fallen silent while the link was bad, and not hold it back itself.
+            // If the peer is silent too, it must release the link later. It may not be holding the link yet,
+            // if it went silent while the link was faulty.
             let is_silent = others.map(|held| held.insert(own.to_owned())).is_some();
             let is_bad = at
                 .and_then(|at| self.between(place, at))

@@ -1,4 +1,4 @@
-//! What fails and when, from the seed. The fault model stands at the top of the crate.
+//! The fault schedule, derived from the seed. The fault model is in the crate documentation.
 
 mod links;
 mod mood;
@@ -18,50 +18,50 @@ use crate::disk::USUAL;
 use links::{Bad, Links};
 use mood::Mood;
 
-/// Machines by their place: masters, servers, writers.
+/// A machine's index: masters first, then volume servers, then writers.
 type Place = usize;
 
 const FIRST_SERVER: Place = MASTERS;
 
-/// A process that is told to stop is killed after this time.
+/// A process that is asked to stop is killed after this time.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
-/// While nothing else is wrong it must have stopped within this one.
+/// Time limit for a graceful shutdown while there are no faults.
 const CALM_STOP_PATIENCE: Duration = Duration::from_secs(30);
-/// So long after the end of all faults one process is told to stop.
+/// Delay between the end of all faults and the graceful shutdown of one process.
 const CALM_STOP_AFTER: Duration = Duration::from_secs(3);
-/// A process that is to die in the middle of a change of its disk, and makes none, is killed after this time.
+/// A process that is scheduled to crash during a disk change, but makes none, is killed after this time.
 const DEATH_PATIENCE: Duration = Duration::from_secs(4);
 
-/// A process that is to die.
+/// A scheduled crash.
 #[derive(Clone, Copy)]
 struct Doom {
     death: Death,
-    /// At the latest.
+    /// The latest time of the crash.
     by: Duration,
-    /// It starts again after so long.
+    /// Downtime before the restart.
     away: Duration,
-    /// All others lose their power with it.
+    /// Whether the other crashable machines lose power at the same time.
     with_all: bool,
 }
 
-/// How often what has happened.
+/// Counts of the injected faults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Processes that were killed or lost their power.
+    /// Processes that were killed or lost power.
     pub kills: usize,
-    /// Those of them that did in the middle of a change of their disk.
+    /// The subset of `kills` that happened during a disk change.
     pub torn: usize,
-    /// Links that went bad, and machines that were cut off.
+    /// Link faults, and machines partitioned from the masters.
     pub cuts: usize,
     /// Disks that were lost.
     pub wiped: usize,
-    /// Disks that were full for a while.
+    /// Disks that were temporarily full.
     pub full: usize,
-    /// Processes that ended in order while nothing else was wrong.
+    /// Graceful shutdowns while there were no faults.
     pub stopped: usize,
 }
 
-/// What fails now, and what will.
+/// The active and scheduled faults.
 pub struct Faults {
     rng: StdRng,
     mood: Mood,
@@ -69,12 +69,12 @@ pub struct Faults {
     links: Links,
     dooms: BTreeMap<Place, Doom>,
     down: BTreeMap<Place, Duration>,
-    /// Asked to end in order, and killed then.
+    /// Processes that were asked to shut down gracefully, and when each will be killed.
     ending: BTreeMap<Place, Duration>,
     bad_disks: BTreeMap<Place, Duration>,
-    /// When a process is told to stop while nothing else is wrong.
+    /// When to request the graceful shutdown in the fault-free phase.
     calm_stop: Option<Duration>,
-    /// All have lost their power at once in the end.
+    /// Whether the final cluster-wide power loss has happened.
     was_dark: bool,
     pub counts: Counts,
 }
@@ -90,7 +90,7 @@ impl Faults {
         Self {
             rng,
             mood,
-            // First there must be a cluster.
+            // Leave time for the cluster to bootstrap.
             next: Duration::from_secs(4),
             links: Links::default(),
             dooms: BTreeMap::new(),
@@ -107,7 +107,7 @@ impl Faults {
         Duration::from_millis(self.rng.random_range(range))
     }
 
-    /// What is due at `now`, while everything fails.
+    /// Starts and ends the faults that are due at `now`, during the fault phase.
     pub fn step(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         self.end_those_until(sim, world, now);
         if now < self.next {
@@ -134,7 +134,7 @@ impl Faults {
                 let off = self.rng.random_range(-1..=1);
                 let name = &machine(world, place).name;
                 world.trace.note(format_args!("the clock of {name} is off by {off} h"));
-                // Two may differ by less than two hours.
+                // Any two clocks must differ by less than two hours.
                 machine(world, place).clock.be_off_by_ms(off * 3_500_000);
             }
             91..94 if self.mood.fills_up => self.fill_up(world, now),
@@ -150,7 +150,7 @@ impl Faults {
         }
     }
 
-    /// Everything is well from now on, but that those who were killed have only just started.
+    /// Ends all faults and restarts the processes that are down.
     pub fn heal(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let doomed: Vec<Place> = self.dooms.keys().copied().collect();
         doomed.into_iter().for_each(|place| self.carry_out(sim, world, place, now));
@@ -159,8 +159,8 @@ impl Faults {
         self.calm_stop = Some(now + CALM_STOP_AFTER);
     }
 
-    /// What is due once nothing fails any more: a process stops in order, which nothing keeps it from, and in the dark
-    /// all machines lose their power at once.
+    /// Runs the events that are due after the fault phase: one process shuts down gracefully, which must
+    /// succeed, and in `Stage::Dark` all machines lose power at once.
     pub fn step_in_calm(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         if let Some((place, _)) = self.ending.iter().find(|(_, until)| **until <= now) {
             let name = &machine(world, *place).name;
@@ -170,7 +170,7 @@ impl Faults {
         self.end_those_until(sim, world, now);
         if self.calm_stop.is_some_and(|at| at <= now) {
             let place = self.rng.random_range(0..world.mortal());
-            // One that starts still would not hear it.
+            // A process that is still starting would miss the request.
             if machine(world, place).serves() {
                 self.calm_stop = None;
                 self.tell_to_stop(world, place, now + CALM_STOP_PATIENCE);
@@ -189,7 +189,7 @@ impl Faults {
         }
     }
 
-    /// Takes those processes away that have died in this turn, or should have.
+    /// Removes the processes that crashed in this step or whose crash is overdue.
     pub fn bury(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let is_due = |place: &Place, doom: &Doom| machine(world, *place).disk.has_died() || doom.by <= now;
         let due: Vec<Place> =
@@ -231,7 +231,7 @@ impl Faults {
             self.ending.iter().filter(|(place, until)| is_over(place, until)).map(|(p, _)| *p).collect();
         for place in ended {
             self.ending.remove(&place);
-            // What ended in order has synced all: it may lose its power too.
+            // A graceful shutdown syncs everything, so a power loss afterwards must be harmless.
             let until = now.saturating_add(self.ms(20..2_000));
             self.kill(sim, world, place, Death::PowerLost, until);
         }
@@ -254,26 +254,26 @@ impl Faults {
     fn start(&mut self, sim: &mut Sim<'_>, world: &World, place: Place, now: Duration) {
         let machine = machine(world, place);
         world.trace.note(format_args!("{} starts", machine.name));
-        // With a full disk a volume that has something to settle is out of use until the start after this one.
+        // With a full disk, a volume that needs recovery would stay unusable until the next restart.
         machine.disk.fill_up(false);
         machine.disk.plug_in();
         sim.bounce(machine.name.as_str());
         self.links.speak_again(sim, world, place);
-        // Some die again while they recover, or soon after it.
+        // Some processes crash again during or soon after recovery.
         if world.stage() == Stage::Faults && now < Duration::MAX && self.rng.random_bool(0.2) {
             self.doom(world, place, now, false);
         }
     }
 
-    /// Lets a process die in the middle of one of its next changes.
+    /// Schedules a crash during one of the process's next disk changes.
     fn doom(&mut self, world: &World, place: Place, now: Duration, with_all: bool) {
         let is_short = self.rng.random_bool(0.5);
         let away = if is_short { self.ms(20..500) } else { self.ms(500..14_000) };
         let death = if with_all || self.rng.random_bool(0.6) { Death::PowerLost } else { Death::Killed };
-        // Masters change theirs seldom.
+        // Masters rarely write to their disks.
         let changes = self.rng.random_range(1..if place < FIRST_SERVER { 6 } else { 30 });
         if place < world.mortal() && !self.down.contains_key(&place) && !self.dooms.contains_key(&place) {
-            // Its disk is used from the process's first turn on.
+            // The process uses its disk from its first step.
             self.dooms.insert(place, Doom { death, by: now + DEATH_PATIENCE, away, with_all });
             machine(world, place).disk.die_in(Some((changes, death)));
         }
@@ -288,7 +288,7 @@ impl Faults {
         let machine = machine(world, place);
         world.trace.note(format_args!("{}: {death:?}", machine.name));
         machine.forget();
-        // First the disk, so that nothing done while the process's memory is freed is kept.
+        // Stop the disk first, so that writes made by destructors are not kept.
         machine.disk.end(death);
         match death {
             Death::PowerLost => self.links.crash_silently(sim, world, place),
@@ -308,7 +308,7 @@ impl Faults {
         self.doom(world, place, now, true);
     }
 
-    /// One server loses its disk, once in a run: it comes back with an empty one.
+    /// Replaces one server's disk with an empty one, at most once per run.
     fn wipe_one(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let place = self.rng.random_range(FIRST_SERVER..world.mortal());
         let node = machine(world, place).server.lock().as_ref().map(|server| server.node());
@@ -342,7 +342,7 @@ impl Faults {
         self.counts.cuts += usize::from(self.links.harm(sim, world, link, bad, until));
     }
 
-    /// One machine can't reach the masters, one way or both, and all others.
+    /// Partitions one machine from the masters, in one or both directions.
     fn cut_off(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let place = self.rng.random_range(0..world.machines().count());
         let until = now + self.ms(1_000..25_000);
@@ -366,8 +366,9 @@ impl Faults {
         }
     }
 
-    /// A server has no masters for longer than they wait for it, and half of the time a writer hasn't either. Everybody
-    /// else is well, so that the server goes on with those who write until another replica refuses.
+    /// Partitions a server from the masters for longer than their heartbeat timeout, and half of the time a
+    /// writer too. Nothing else fails, so the server keeps serving writers until another replica rejects its
+    /// appends.
     fn cut_off_alone(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let server = self.rng.random_range(FIRST_SERVER..world.mortal());
         let until = now + self.ms(12_000..25_000);

@@ -1,23 +1,23 @@
-//! What kind of a day it is.
+//! The fault profile of a run.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{FIRST_SERVER, Place, World};
 
-/// What kind of a day it is.
+/// The kinds and rates of faults in one run, drawn from the seed.
 pub struct Mood {
-    /// Nothing fails but that servers and writers are cut off from the masters.
+    /// The only faults are partitions of servers and writers from the masters.
     pub is_only_cut_off: bool,
-    /// The greatest time between two faults, in ms.
+    /// Maximum time between two faults, in milliseconds.
     pub pause_ms: u64,
-    /// Who is killed.
+    /// The machines that may be crashed.
     pub mortal: std::ops::Range<Place>,
-    /// Of the faults that may be either, so many in a hundred are of machines, the others of links.
+    /// Percentage of crashes among the faults that can be either a crash or a link fault.
     pub kills_percent: u32,
-    /// Disks of servers become full.
+    /// Whether volume servers' disks may fill up.
     pub fills_up: bool,
-    /// A disk is lost.
+    /// Whether a disk may be lost.
     pub wipes: bool,
 }
 
