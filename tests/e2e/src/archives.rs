@@ -1,4 +1,4 @@
-//! Folders as tar and zip files, unpacked by the programs that people have.
+//! Directory downloads as tar and zip archives, verified with standard tools.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::harness::{
     shared_server,
 };
 
-/// 64 archives begin one after the other, beside what other tests do.
+/// Generous, because 64 archives start in sequence while other tests run.
 const BEGUN_WITHIN: Duration = Duration::from_secs(180);
 
 fn run(server: &Server, args: &[&str]) -> Ran {
@@ -29,7 +29,7 @@ async fn archive(api: &Api, path: &str, format: &str) -> Answer {
     api.send(Method::POST, "/api/nfs/archive", &[], wanted).await
 }
 
-/// Unpacks an archive into a directory, and fails the test where the program finds a fault.
+/// Unpacks an archive into a directory, and fails the test if the tool reports a problem.
 fn unpack(archive: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     let mut program = match archive.extension().is_some_and(|ending| ending == "zip") {
@@ -58,7 +58,7 @@ fn archives_hold_all_that_is_in_a_folder() {
     fs::create_dir_all(source.join("größe/数")).unwrap();
     fs::write(source.join("größe/数/leer"), "").unwrap();
     fs::write(source.join("größe").join("ö".repeat(120)), "a long name").unwrap();
-    // Of several chunks, and read in parts; and more than one page of a listing.
+    // Cover a file of several chunks, a file that is read in parts, and a listing of several pages.
     fs::write(source.join("large"), Pattern::new(seed(), (9 << 20) + 3).bytes()).unwrap();
     fs::write(source.join("middle"), Pattern::new(seed(), 100_001).bytes()).unwrap();
     for n in 0..250 {
@@ -74,7 +74,7 @@ fn archives_hold_all_that_is_in_a_folder() {
         let age = fs::metadata(to.join("middle")).unwrap().modified().unwrap().elapsed().unwrap_or_default();
         assert!(age < Duration::from_secs(24 * 3600), "{name}: {age:?}");
     }
-    // To stdout, of what is in a folder in it; and what can't be done.
+    // Archive a subdirectory to stdout, then check the error cases.
     let piped = run(&server, &["archive", "/archives/all/größe"]).ok();
     fs::write(dir.path().join("piped.tar"), &piped.stdout).unwrap();
     unpack(&dir.path().join("piped.tar"), &dir.path().join("piped"));
@@ -101,7 +101,7 @@ async fn archives_name_what_they_lack() {
     let share = post(&owner, "shares", json!({ "path": "/data" })).await;
     post(&friend, "imports", json!({ "share_ref": share["share_ref"], "target_path": "/all/taken" })).await;
     friend.put("all/own", "kept").await.ok();
-    // Whom the friend lets in gets all but what is not the friend's to give.
+    // A grantee gets everything except the imported file, which the friend may not share further.
     let guest = tenant("archives-c");
     let grant = json!({ "path": "/all", "permission": "viewer", "to": "tenant:archives-c" });
     post(&friend, "permissions", grant).await;
@@ -125,7 +125,7 @@ async fn archives_name_what_they_lack() {
     let lacks = fs::read_to_string(dir.path().join("to").join(lacks)).unwrap();
     assert!(lacks.contains("\ntaken: share_withdrawn: "), "{lacks}");
 
-    // Nobody gets by an archive what he does not get file by file.
+    // An archive gives no access beyond what reading the individual files would.
     for format in ["tar", "zip"] {
         archive(&owner, "/tenant:archives-b/all", format).await.refused(404, "not_found");
         archive(&admin.with_token(None), "/all", format).await.refused(401, "unauthenticated");
@@ -149,7 +149,7 @@ fn archives_end_when_nobody_takes_them() {
         });
         raw
     };
-    // As many as a gateway sends at once, of which nobody takes anything.
+    // Reach the gateway's limit of concurrent archives with clients that never read.
     let all: Vec<Raw> = (0..64).map(|_| ask()).collect();
     let refused = server.raw(&head, body).unwrap();
     assert_eq!((refused.status, refused.error_code().as_str()), (503, "overloaded"));

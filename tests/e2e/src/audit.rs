@@ -1,4 +1,4 @@
-//! The audit log, from what administrators do and what is refused to its verification.
+//! The audit log: records of administrative actions and denials, and their verification.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use serde_json::Value;
 
 use crate::harness::{Ran, Server, eventually, hay};
 
-/// What is refused is written down within a minute.
+/// Denials are written to the log within a minute.
 const TOLD_WITHIN: Duration = Duration::from_secs(150);
 
 fn run(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// Records as `ACTION OBJECT OUTCOME`.
+/// Formats the listed records as `ACTION OBJECT OUTCOME`.
 fn told(ran: Ran) -> Vec<String> {
     let text = ran.ok().text();
     let records = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -46,7 +46,7 @@ async fn audit_tells_what_was_done_and_refused_and_is_verified() {
     let keys = told(run(&server, &["audit", "list", "--tenant", "acme", "--path", "lap", "--json"]));
     assert_eq!(keys, [all[1]]);
 
-    // A tenant sees its own part, and none of another's.
+    // A tenant sees only its own records.
     let own = |args: &[&str]| hay(args, &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", &token)]);
     assert_eq!(told(own(&["audit", "list", "--json"])), all);
     for other in ["cluster", "default", "nobody"] {
@@ -64,7 +64,7 @@ async fn audit_tells_what_was_done_and_refused_and_is_verified() {
     run(&server, &["key", "create", "acme", "desk"]).ok();
     server.kill();
     server.restart();
-    // What was noted then is still in it, and nothing else is taken for it.
+    // The saved head is still in the chain, and an altered one is rejected.
     run(&server, &["audit", "verify", "--tenant", "acme", "--head", &head]).ok();
     let other = format!("{}0", &head[..head.len() - 1]);
     let other = if other == head { format!("{}1", &head[..head.len() - 1]) } else { other };

@@ -1,4 +1,4 @@
-//! Metadata that are lost come back from a backup, with the contents of all files that it knows.
+//! Restoring lost metadata from a backup recovers all files in the backup, with their contents.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -36,7 +36,8 @@ async fn backup_of_a_filer_brings_back_files_that_were_removed_since() {
 
     api.send(Method::DELETE, "/api/nfs/files/d/?recursive=true", &[], "").await.ok();
     api.put("after", "the backup").await.ok();
-    // But for the first, which may have come with its put and have gone with the file: the backup has its bytes itself.
+    // The first content may have been staged and deleted with its file. The backup then holds its bytes
+    // itself.
     eventually_async("all contents are condemned", COLLECTED_WITHIN, async || {
         let garbage = api.status().await["filer"]["garbage"].clone();
         if garbage["condemned"].as_u64() >= Some(19) { Ok(()) } else { Err(garbage.to_string()) }
@@ -46,7 +47,7 @@ async fn backup_of_a_filer_brings_back_files_that_were_removed_since() {
     let dir = server.dir().to_owned();
     std::fs::rename(dir.join("filer"), place.path().join("lost")).unwrap();
     let restore = ["filer", "restore", "--from", to, "--dir", dir.to_str().unwrap()];
-    // As if it were older than it was kept.
+    // Pretend that the backup's retention has expired.
     let manifest = backup.join("backup.json");
     let (written, until) =
         (std::fs::read_to_string(&manifest).unwrap(), made["kept_until"].as_str().unwrap());
@@ -85,7 +86,7 @@ async fn backup_in_the_volumes_is_found_when_all_metadata_are_lost() {
     for (path, content) in &files {
         api.put(path, content.bytes()).await.ok();
     }
-    // More than one part.
+    // Make the backup span several parts.
     let long = "x".repeat(150);
     for n in 0..6_000 / 32 {
         let put = |m: usize| {

@@ -1,14 +1,14 @@
-//! `hay bench store`, with few needles: what it reports lies within what the store promises. Speeds are only looked at for being
-//! there.
+//! Small runs of `hay bench`. The reported memory and disk use must be within the documented bounds. Speeds
+//! are only checked for presence.
 
 use std::fs;
 use std::time::Duration;
 
 use crate::harness::{amount, hay, hay_within, shared_server};
 
-/// Memory of the appends that are under way while a volume is filled.
+/// Memory held by appends in flight while a volume is filled.
 const BATCH_BYTES: f64 = 8e6;
-/// What else a process takes or gives back meanwhile, whatever the number of needles.
+/// Allowance for other allocations and frees, independent of the number of needles.
 const BESIDES_BYTES: f64 = 2e6;
 
 #[test]
@@ -23,7 +23,7 @@ fn bench_store_stays_within_what_is_promised() {
     println!("{report:#}");
 
     let figure = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
-    // What a batch of appends takes until it is written does not grow with the needles.
+    // The memory of an unwritten batch of appends does not grow with the number of needles.
     let count = needles.parse::<f64>().unwrap();
     let (of_a_batch, besides) = (BATCH_BYTES / count, BESIDES_BYTES / count);
     for (path, least, most) in [
@@ -33,16 +33,16 @@ fn bench_store_stays_within_what_is_promised() {
         ("/index_bytes_per_needle/sealed", 6.5, 7.0),
         ("/disk_bytes_per_needle/record", 36.0, 40.0),
         ("/disk_bytes_per_needle/with_index", 45.0, 50.0),
-        // Another needle of the same hash is read in vain, as seldom as one that is not there.
+        // A hash collision causes an extra read, as rarely as for an absent needle.
         ("/reads_per_get", 1.0, 1.001),
         ("/absent_read_share", 0.0, 0.001),
-        // At no moment on the way is it more; that is less than 1.3 times what it is afterwards.
+        // The peak must stay under this bound, which is less than 1.3 times the final size.
         ("/memory_bytes_per_needle/peak", 9.0, of_a_batch + 12.0),
     ] {
         let found = figure(path);
         assert!((least..=most).contains(&found), "{path}: {found} is not in {least} to {most}");
     }
-    // What a server tells of its indexes is what they take. While a volume is written, its appender holds on to a batch.
+    // The reported index size must match the measured one. A writable volume's appender also holds a batch.
     for (state, besides) in [("writable", of_a_batch), ("sealed", besides)] {
         let measured = figure(&format!("/memory_bytes_per_needle/{state}"));
         let told = figure(&format!("/index_bytes_per_needle/{state}"));
@@ -94,7 +94,7 @@ fn bench_paths_tells_what_the_metadata_take() {
     let commits = report["commits"].as_array().unwrap();
     let at_once: Vec<_> = commits.iter().filter_map(|row| row["concurrency"].as_u64()).collect();
     assert_eq!(at_once, [16, 64]);
-    // They share syncs.
+    // Group commit shares syncs between commands.
     assert!(commits.iter().all(|row| row["commands_per_sync"].as_f64() > Some(1.0)), "{commits:?}");
     assert!(commits.iter().all(|row| row["ratio"].as_f64() > Some(0.0)), "{commits:?}");
 }
@@ -189,7 +189,7 @@ fn bench_large_moves_files_up_and_down_beside_its_floors() {
         let is_up = transfer["direction"] == "up";
         assert_eq!(floors, if is_up { &["sha256", "copy", "http", "loop"][..] } else { &["http"] });
         let mut figures = vec!["/bytes_per_s", "/floor_ratio", "/floors/0/bytes_per_s"];
-        // Time is counted in steps of 10 ms, and so few bytes may go down within one.
+        // CPU time has a resolution of 10 ms, and such a small download may take less.
         figures.extend(is_up.then_some(["/loop_ratio", "/cpu_s_per_gib/server"]).into_iter().flatten());
         for figure in figures {
             assert!(

@@ -1,4 +1,4 @@
-//! What tenants have used, and who pays for contents that several have.
+//! Usage reports, and charging for contents that several tenants store.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Api, Pattern, Ran, Server, eventually_async, hay, seed, shared_server};
 
-/// It is looked every five seconds whether tenants are charged otherwise, and the log time moves on every ten.
+/// The charging policy is polled every 5 seconds, and log time advances every 10.
 const RECKONED_WITHIN: Duration = Duration::from_secs(180);
 
 fn run(server: &Server, args: &[&str]) -> Ran {
@@ -24,7 +24,7 @@ async fn get(api: &Api, path: &str) -> Value {
     api.send(Method::GET, path, &[], "").await.ok().json()
 }
 
-/// Says how tenants are charged, and waits until they are.
+/// Sets the charging policy and waits until it is in force.
 async fn charge(server: &Server, mode: &str) {
     let said = run(server, &["usage", "charging", mode, "--json"]).ok().json();
     assert_eq!(said["charging"], mode);
@@ -38,7 +38,7 @@ async fn charge(server: &Server, mode: &str) {
 
 #[tokio::test]
 async fn charging_of_contents_that_several_tenants_have() {
-    // Of its own: how tenants are charged is said for all of them.
+    // Use a private server, because the charging policy applies to all tenants.
     let server = Server::start();
     let (one, two) = (tenant(&server, "one"), tenant(&server, "two"));
     let same = Pattern::new(seed(), 100_001).bytes();
@@ -75,7 +75,7 @@ async fn charging_of_contents_that_several_tenants_have() {
     one.delete("same").await.ok();
     assert_eq!(paid().await, [0, 100_001], "when the first lets it go the next one pays");
 
-    // By log time, which moves on every ten seconds.
+    // Usage accrues by log time, which advances every ten seconds.
     let report = eventually_async("something was used", RECKONED_WITHIN, async || {
         let report = get(&two, "/api/nfs/usage/report").await;
         let used = report["total"]["stored_byte_hours"].as_u64().unwrap();

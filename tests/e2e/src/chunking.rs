@@ -1,4 +1,5 @@
-//! Files that are cut where their content says so: whatever way they come, a byte more costs one chunk, and not all behind it.
+//! Content-defined chunking. With every upload method, inserting a byte changes one chunk instead of all
+//! later ones.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +24,7 @@ fn run(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// A server with a directory in which files are cut so, and one in which they are not.
+/// Starts a server with one directory that uses content-defined chunks and one that uses fixed chunks.
 async fn started(start: Start) -> Server {
     let server = Server::start_with(start);
     for directory in ["content/", "fixed/"] {
@@ -33,13 +34,13 @@ async fn started(start: Start) -> Server {
     server
 }
 
-/// Bytes of all copies that the store has.
+/// The total size of all stored copies.
 async fn copy_bytes(api: &Api) -> u64 {
     let status = api.status().await;
     status["filer"]["copy_bytes"].as_u64().unwrap_or_else(|| panic!("{status}"))
 }
 
-/// The chunks of a file: their hashes and sizes.
+/// Returns the hash and size of each chunk of a file.
 async fn chunks(api: &Api, path: &str) -> Vec<(String, u64)> {
     let told =
         api.send(Method::GET, &format!("/api/nfs/chunks/{path}?limit=10000"), &[], "").await.ok().json();
@@ -48,17 +49,17 @@ async fn chunks(api: &Api, path: &str) -> Vec<(String, u64)> {
     told["chunks"].as_array().unwrap().iter().map(one).collect()
 }
 
-/// Bytes of a file in chunks that another one does not have.
+/// The total size of the chunks in `new` that are not in `before`.
 fn new_bytes(new: &[(String, u64)], before: &[(String, u64)]) -> u64 {
     new.iter().filter(|chunk| !before.contains(chunk)).map(|(_, size)| size).sum()
 }
 
-/// As the requirements have it: under 0.5 % of the file, plus one chunk.
+/// The required bound: less than 0.5% of the file plus one chunk.
 fn is_little(bytes: u64, of: u64) -> bool {
     bytes < of / 200 + CHUNK
 }
 
-/// A body of the pattern, behind what stands in front of it.
+/// A request body of `front` followed by the pattern.
 fn behind(front: &'static [u8], pattern: Pattern) -> Body {
     Body::wrap_stream(stream::iter([Ok(Bytes::from_static(front))]).chain(pattern_stream(pattern)))
 }
@@ -81,7 +82,7 @@ async fn chunking_by_content_has_a_byte_at_the_start_cost_one_chunk() {
     assert!(is_little(added[0], size), "{added:?} of {size} bytes were added");
     assert!(added[1] >= size, "this test shows nothing: {added:?}");
 
-    // It is verified on its way out, and read from anywhere.
+    // A download verifies the file, and range reads work at any offset.
     let back = tempfile::tempdir().unwrap();
     let file = back.path().join("after");
     run(&server, &["get", "/content/after", file.to_str().unwrap()]).ok();
@@ -99,7 +100,7 @@ async fn chunking_by_content_has_a_byte_at_the_start_cost_one_chunk() {
     assert_eq!(sizes.iter().sum::<u64>(), size + 1);
 }
 
-/// Stores a local file by `hay put`, which sends large ones in chunks of its own.
+/// Uploads a local file with `hay put`, which splits large files into chunks itself.
 fn put(server: &Server, file: &Path, target: &str) {
     run(server, &["put", file.to_str().unwrap(), target]).ok();
 }
@@ -126,7 +127,7 @@ async fn chunking_by_content_is_the_same_by_every_way() {
     assert_eq!(by_put, api.head("content/by-hay").await.etag(), "one content, whatever way it came");
     assert_ne!(by_put, etag_of(&pattern.bytes()), "it has other chunks than 8 MiB");
 
-    // What streams by one request is verified, too, without a length as well.
+    // Single-request uploads are verified too, even if their length is unknown.
     let short = Pattern::new(seed(), 20 * MIB + 3);
     std::fs::write(&file, short.bytes()).unwrap();
     put(&server, &file, "/content/streamed");
@@ -143,7 +144,7 @@ async fn chunking_by_content_is_the_same_by_every_way() {
     assert_eq!(answer.header("x-haystore-sent-etag"), Some(etag_of(&short.bytes()).as_str()));
 }
 
-/// Begins an upload, and sends all of it in chunks of 8 MiB. Gives its route.
+/// Starts an upload, sends all of `bytes` in 8 MiB chunks, and returns the upload's URL path.
 async fn sent(api: &Api, bytes: &[u8], more: Value) -> String {
     let mut begin = json!({ "path": "content/sent", "total_size": bytes.len(), "chunk_size": CHUNK });
     begin.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -165,7 +166,7 @@ async fn chunking_by_content_holds_for_what_comes_by_several_requests() {
     let (api, bytes) = (server.api(), Pattern::new(seed(), 18 * MIB + 1).bytes());
     let by_put = api.put("content/by-put", bytes.clone()).await.ok().etag();
 
-    // What was announced of the whole is compared on the way.
+    // The declared whole-file digest is verified during rechunking.
     let upload = sent(&api, &bytes, json!({ "sha256": "0".repeat(64) })).await;
     complete(&api, &upload).await.refused(400, "digest_mismatch");
     api.get("content/sent").await.refused(404, "not_found");
@@ -178,7 +179,7 @@ async fn chunking_by_content_holds_for_what_comes_by_several_requests() {
     let begun = api.send(Method::POST, "/api/tus", &begin, "").await.ok();
     let url = begun.header("location").unwrap().to_owned();
     let mut offset = 0;
-    // Anywhere in a chunk.
+    // These parts end in the middle of chunks.
     for part in bytes.chunks(5_000_000) {
         let (at, kind) = (offset.to_string(), ("content-type", "application/offset+octet-stream"));
         api.send(Method::PATCH, &url, &[tus, kind, ("upload-offset", &at)], part.to_vec()).await.ok();
@@ -186,7 +187,7 @@ async fn chunking_by_content_holds_for_what_comes_by_several_requests() {
     }
     assert_eq!(api.head("content/by-tus").await.etag(), by_put);
 
-    // Where there is no room for it twice, it stays as it came.
+    // If the quota cannot hold the file twice, it keeps its original chunks.
     run(&server, &["tenant", "create", "full"]).ok();
     run(&server, &["chunking", "set", "/tenant:full/", "content"]).ok();
     run(&server, &["tenant", "quota", "full", "--bytes", &(bytes.len() * 3 / 2).to_string()]).ok();
@@ -218,7 +219,7 @@ async fn chunking_by_content_of_an_upload_goes_on_after_a_kill_and_for_two_who_c
         asked
     };
     server.kill();
-    // Where the kill came too late the file is there already, and the answer is the same.
+    // If the kill came too late, the file already exists, and the response is the same.
     println!("completed before the kill: {}", killed.await.unwrap());
     server.restart();
 
@@ -263,7 +264,7 @@ async fn chunking_is_said_of_directories_and_hides_what_is_a_tenants_alone() {
     run(&server, &["chunking", "set", "/tenant:one/videos", "inherit"]).ok();
     assert_eq!(at("videos/x").0, "content");
 
-    // Only administrators say it, and it is told.
+    // Only administrators may set the policy, and the change is audited.
     let wanted = json!({ "path": "/", "chunking": "fixed" }).to_string();
     own.send(Method::PUT, "/api/nfs/chunking", &[], wanted).await.refused(403, "forbidden");
     let told = own.send(Method::GET, "/api/nfs/chunking?path=/x", &[], "").await.ok().json();
@@ -271,7 +272,7 @@ async fn chunking_is_said_of_directories_and_hides_what_is_a_tenants_alone() {
     let audited = run(&server, &["audit", "list", "--tenant", "one", "--json"]).ok().text();
     assert!(audited.contains("set_chunking"), "{audited}");
 
-    // Tenants that share copies are cut alike, and nobody is who shares none.
+    // Tenants that share copies get the same chunk boundaries. With `tenant` encryption each gets its own.
     let stored = async |path: &str| {
         let tags = [&tenants[0], &tenants[1]].map(|api| api.put(path, bytes.clone()));
         futures::future::join_all(tags).await.into_iter().map(|put| put.ok().etag()).collect::<Vec<_>>()

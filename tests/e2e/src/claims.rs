@@ -1,5 +1,5 @@
-//! Knowing the name of a content gives nobody anything: every place of the HTTP interface that takes a hash is given one of another tenant's.
-//! What the inner services take is tried in `hay-filer`.
+//! Knowing a content's hash grants no access. Passes another tenant's hash to every part of the HTTP API that
+//! accepts one. `hay-filer` tests the same for the internal services.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::Method;
@@ -20,7 +20,7 @@ fn tenant(name: &str) -> Api {
 async fn claims_by_hash_give_nothing() {
     let _server = shared_server();
     let (owner, thief) = (tenant("claims-owner"), tenant("claims-thief"));
-    // In the metadata still, in a volume, and in two chunks.
+    // A staged content, a content in a volume, and a file of two chunks.
     for (n, len) in [100, 50_000, (8 << 20) + 5].into_iter().enumerate() {
         let file = Pattern::new(seed() + n as u64, len).bytes();
         owner.put("secret", file.clone()).await.ok();
@@ -29,7 +29,7 @@ async fn claims_by_hash_give_nothing() {
         let raw: Vec<u8> = hex::decode(&hash).unwrap();
         let field = format!("sha-256=:{}:", BASE64_STANDARD.encode(&raw));
 
-        // Announced without the bytes, or with others.
+        // As a declared digest, with an empty or different body.
         for body in ["", "other bytes"] {
             for (header, value) in
                 [("x-haystore-sha256", &hash), ("content-digest", &field), ("repr-digest", &field)]
@@ -38,7 +38,7 @@ async fn claims_by_hash_give_nothing() {
                 refused.refused(400, "digest_mismatch");
             }
         }
-        // As the tag of something that is there, or is not.
+        // As an ETag in preconditions, on absent and existing files.
         thief.put_with("mine", &[("if-match", &tag)], "x").await.refused(412, "precondition_failed");
         thief.get_with("mine", &[("if-match", &tag)]).await.refused(404, "not_found");
         thief.put("own", "own").await.ok();
@@ -47,7 +47,7 @@ async fn claims_by_hash_give_nothing() {
             let answer = thief.get_with("own", &headers).await;
             assert!(answer.status == 412 || answer.body == "own", "{header}: {}", answer.status);
         }
-        // As a path, and in the place of a reference, an id or a cursor.
+        // As a path, a share reference, an id and a cursor.
         for path in [name, &hash, &format!("secret/{hash}")] {
             thief.get(path).await.refused(404, "not_found");
         }

@@ -1,4 +1,4 @@
-//! The commands as a user types them: output, JSON, exit codes.
+//! The `hay` commands as a user runs them: text output, JSON output and exit codes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use crate::harness::{
     CUT_OFF, Ran, Server, etag_of, free_address, hay, hay_binary, hay_with_input, shared_server,
 };
 
-/// Runs a command against `server` by its credentials file.
+/// Runs a command against `server`, using its credentials file.
 fn run(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
@@ -17,7 +17,7 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// All commands, found by walking the help as a user would.
+/// Finds all commands by walking the `--help` output.
 fn commands() -> Vec<Vec<String>> {
     let mut found = vec![vec![]];
     let mut open: Vec<Vec<String>> = vec![vec![]];
@@ -27,7 +27,7 @@ fn commands() -> Vec<Vec<String>> {
         let help = hay(&args, &[]).ok().text();
         let Some((_, list)) = help.split_once("Commands:\n") else { continue };
         for line in list.lines().take_while(|l| !l.trim().is_empty()) {
-            // A command stands two columns in; its description may go on further right.
+            // Command names are indented by two columns. Wrapped descriptions are indented further.
             let Some(name) = line.strip_prefix("  ").filter(|l| !l.starts_with(' ')) else { continue };
             let name = name.split_whitespace().next().unwrap().to_owned();
             if name != "help" {
@@ -186,7 +186,7 @@ fn cli_json_stands_alone_on_stdout() {
     run(&server, &["volume", "show", &id, "--json"]).ok().json();
     assert_eq!(run(&server, &["volume", "show", "4000000000"]).code, Some(3));
 
-    // An error is JSON too, with the code that the exit code stands for.
+    // Errors are JSON too, with an error code that matches the exit code.
     let missing = run(&server, &["stat", "--json", "/cli/json/missing"]);
     assert_eq!((missing.code, missing.json()["error"]["code"].as_str()), (Some(3), Some("not_found")));
     run(&server, &["rm", "-r", "--yes", "--json", "/cli/json"]).ok().json();
@@ -204,7 +204,7 @@ fn cli_rm_asks_and_shows_before_it_destroys() {
     for name in ["cli/rm/a", "cli/rm/sub/b", "cli/rm/sub/c"] {
         assert!(dry.text().contains(name), "{}", dry.text());
     }
-    // Without a terminal to ask on, nothing goes without --yes.
+    // Without a terminal to prompt on, deletion requires --yes.
     run(&server, &["rm", "-r", "/cli/rm"]).fails_naming(&["--yes"]);
     run(&server, &["rm", "/cli/rm"]).fails_naming(&[]);
     assert_eq!(run(&server, &["cat", "/cli/rm/sub/c"]).ok().text(), "x", "all is still there");
@@ -232,7 +232,7 @@ fn cli_folders_with_links_and_mistakes_are_counted() {
     assert!(back.join("empty").is_dir(), "empty directories are kept");
     assert!(!back.join("link").exists());
 
-    // A folder without -r, a file with it, nothing at all.
+    // Errors: a directory without -r in either direction, and a missing source.
     run(&server, &["put", text(&folder), "/cli/folder"]).fails_naming(&["-r"]);
     run(&server, &["put", text(&dir.path().join("missing")), "/cli/x"]).fails_naming(&["missing"]);
     run(&server, &["get", "/cli/links", text(&dir.path().join("x"))]).fails_naming(&["-r"]);
@@ -261,7 +261,7 @@ fn cli_diff_finds_what_differs() {
 fn cli_says_who_is_not_there_and_who_is_not_let_in() {
     let server = shared_server();
     let credentials = server.credentials();
-    // Nobody listens there, nor will any other test.
+    // An address that is unused and that no other test will use.
     let free = free_address();
     let url = format!("http://{free}");
     let gone =
@@ -274,7 +274,7 @@ fn cli_says_who_is_not_there_and_who_is_not_let_in() {
     let told = hay(&["ls", "/"], &[("HAY_SERVER", "not a url"), ("HAY_TOKEN", "hay_x")]).fails_naming(&[]);
     assert_eq!(told.code, Some(2));
 
-    // A token that everybody can read is not used.
+    // A credentials file that other users can read is rejected.
     let dir = tempfile::tempdir().unwrap();
     let open = dir.path().join("credentials.toml");
     fs::copy(&credentials, &open).unwrap();
@@ -287,7 +287,7 @@ fn cli_says_who_is_not_there_and_who_is_not_let_in() {
     }
     fs::set_permissions(&open, fs::Permissions::from_mode(0o600)).unwrap();
     hay(&["ls", "/", "--credentials", text(&open)], &[]).ok();
-    // Who names a file means its token, whatever the environment has for other commands.
+    // An explicit credentials file takes precedence over a token in the environment.
     hay(&["ls", "/", "--credentials", text(&open)], &[("HAY_TOKEN", "hay_wrong")]).ok();
 
     fs::write(&open, format!("token = \"{}\"\nserver = 7\n", server.token())).unwrap();
@@ -304,7 +304,7 @@ fn cli_get_never_leaves_its_target() {
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", text(&credentials))];
     hay_with_input(&["put", "-", "/cli/escape/d/inner"], &env, b"theirs").ok();
-    // Where a directory should come, the user has a link to somewhere else.
+    // The target has a symlink to another location where a directory would be created.
     let target = dir.path().join("target");
     let elsewhere = dir.path().join("elsewhere");
     fs::create_dir_all(&target).unwrap();
@@ -353,7 +353,7 @@ fn cli_a_closed_pipe_is_no_panic() {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!stderr.contains("panicked"), "{stderr}");
 
-    // Whoever reads no further is still told by the exit code that they differ.
+    // The exit code still reports the difference when the reader closes the pipe.
     let nothing = tempfile::tempdir().unwrap();
     let compared = format!(
         "{{ '{}' diff -r '{}' /cli/pipe-many; echo code $? >&2; }} | true",

@@ -1,5 +1,5 @@
-//! A cluster of real processes: files in by one gateway and out by another, and every process killed, paused or cut off
-//! in the middle of a write load.
+//! Tests of a cluster of real processes. Files are written through one gateway and read through another, and
+//! each kind of process is killed, paused or partitioned under write load.
 
 mod alone;
 mod chores;

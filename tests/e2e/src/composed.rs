@@ -1,4 +1,4 @@
-//! Files that the server makes of others: copies, several joined, one with something appended or replaced.
+//! Server-side copy, concatenation, append and range replacement.
 
 use futures::future::join_all;
 use reqwest::Method;
@@ -14,7 +14,7 @@ fn run(api: &Api, args: &[&str]) -> Ran {
     hay(args, &[("HAY_SERVER", &shared_server().url()), ("HAY_TOKEN", api.token().unwrap())])
 }
 
-/// A new tenant of the server that all use, and its interface by a key that may write.
+/// Creates a tenant on the shared server and returns an API client with a writable key.
 fn tenant(name: &str) -> Api {
     let server = shared_server();
     let admin = server.credentials();
@@ -99,7 +99,7 @@ async fn composed_parts_of_any_size_are_joined() {
     let part = [("x-haystore-copy-source-range", "bytes=8388607-8388609")];
     copy(&api, "parts/1", "cut", &part).await.ok();
     assert_eq!(api.get("cut").await.ok().body, parts[1][8_388_607..=8_388_609]);
-    // What is small is one chunk, as if it had been put.
+    // A small result is a single chunk, as if it had been uploaded by PUT.
     concat(&api, "small", json!([{ "path": "parts/0" }, { "path": "parts/4" }])).await.ok();
     assert_eq!(api.head("small").await.etag(), etag_of(&[&parts[0][..], &parts[4]].concat()));
 
@@ -131,7 +131,7 @@ async fn composed_appenders_lose_nothing_to_each_other() {
     assert_eq!(lines, (0..50).map(line).collect::<Vec<_>>());
     assert_eq!(log.etag(), etag_of(&log.body), "a small file is one chunk, however it came");
 
-    // Bodies that don't fit memory come first, and go behind what is there by then.
+    // Bodies too large for memory are stored first, then appended to the file's current content.
     let large = Pattern::new(seed(), 19 << 20).bytes();
     let (one, two) = large.split_at(7 * MIB);
     let both =
@@ -160,7 +160,7 @@ async fn composed_ranges_are_replaced_across_the_borders_of_chunks() {
         (8 * MIB - 5, 12),
         (8 * MIB, 8 * MIB),
         (3, 9 * MIB),
-        // Up to the end, beyond it, and behind it.
+        // Ranges that end at, cross, and start at the end of the file.
         (20 * MIB - 1, 1),
         (20 * MIB - 100, 300),
         (20 * MIB + 200, 5),
@@ -208,7 +208,7 @@ async fn composed_conditions_hold_and_a_repeated_request_acts_once() {
     let copied = copy(&api, "f", "g", &once).await.ok();
     api.delete("f").await.ok();
     api.delete("g").await.ok();
-    // As a move does it whose answer was lost.
+    // A move retries like this when its response was lost.
     assert_eq!(copy(&api, "f", "g", &once).await.ok().json(), copied.json());
     assert_eq!(api.head("g").await.status, 404, "it acts once");
     copy(&api, "f", "g", &[]).await.refused(404, "not_found");
@@ -232,7 +232,7 @@ async fn composed_files_come_only_from_where_one_may_read() {
         append(&other, from, &[], "x").await.refused(404, "not_found");
         replace(&other, from, 0, b"x").await.refused(404, "not_found");
     }
-    // Who sees a file does not change it.
+    // Read access does not allow changes.
     append(&other, "tenant:composed-A/open/f", &[], "x").await.refused(403, "forbidden");
     copy(&other, "mine", "tenant:composed-A/open/g", &[]).await.refused(403, "forbidden");
     let told = run(&owner, &["audit", "list", "--json", "--path", "open/f"]).ok().text();

@@ -1,4 +1,4 @@
-//! What the gateway compresses, nobody sees: bytes, ETags, ranges and references are those of the content.
+//! Compression is transparent: bytes, ETags, ranges and references all refer to the uncompressed content.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use hay_common::limits::{CHUNK_BUDGET_BYTES, DOWNLOAD_BUDGET_BYTES};
 use crate::harness::{Pattern, Server, Start, etag_of, eventually, heavy, pattern_bytes, seed};
 
 const CHUNK: usize = 8 << 20;
-/// Uploads that wait for each other do it for ever; on a slow disk, 200 MB take a while.
+/// Timeout that detects deadlocked uploads. It is long because 200 MB take a while on a slow disk.
 const FOR_EVER: Duration = Duration::from_secs(500);
 /// Bytes of content in one frame of a compressed chunk.
 const FRAME: usize = 64 << 10;
 
-/// Bytes that shrink to about half, all different from those of another seed.
+/// Seed-specific bytes that compress to about half.
 fn text(seed: u64, len: usize) -> Vec<u8> {
     let mut text = hex::encode(pattern_bytes(seed, 0, len.div_ceil(2))).into_bytes();
     text.truncate(len);
     text
 }
 
-/// Bytes that gateways appended so far: of contents, and as needles hold them.
+/// Returns the bytes that gateways have appended so far, before and after compression.
 fn appended(server: &Server) -> (f64, f64) {
     let bytes = server.metrics().by_label("hay_gateway_appended_bytes_total", "kind");
     (bytes["content"], bytes["stored"])
@@ -41,20 +41,20 @@ async fn compression_is_seen_by_nobody() {
     let (content, stored) = appended(&server);
     assert!(stored < 0.6 * content, "{stored} bytes are stored for {content}");
 
-    // The same content once more is found by its own hash, and stored nowhere.
+    // The same content is deduplicated by its uncompressed hash and not stored again.
     for (len, content) in sizes.iter().zip(&contents) {
         server.api().put(&format!("again/{len}"), content.clone()).await.ok();
     }
     assert_eq!(appended(&server), (content, stored));
 
-    // What does not shrink is left as it is.
+    // Incompressible data is stored unchanged.
     let noise = Pattern::new(seed, CHUNK as u64 + 1000);
     server.api().put("noise", noise.bytes()).await.ok();
     let more = appended(&server);
     assert_eq!(more.0 - content, noise.len as f64);
     assert_eq!(more.1 - stored, noise.len as f64);
 
-    // A server that compresses nothing reads all of it.
+    // A server with compression disabled can still read everything.
     server.stop();
     let start = Start {
         dir: Some(server.dir().to_owned()),
@@ -87,7 +87,7 @@ async fn compression_of_many_uploads_at_once_keeps_to_its_memory() {
     });
     let ended = tokio::time::timeout(FOR_EVER, join_all(uploads)).await;
     assert!(ended.is_ok(), "they wait for each other");
-    // Not at once: a client may have the end of its answer before the server has let go of it.
+    // Poll, because a client may receive the end of a response before the server frees its buffer.
     eventually("all is given back", FOR_EVER, || {
         let held = server.metrics().sum("hay_gateway_buffer_bytes");
         if held == 0.0 { Ok(()) } else { Err(format!("{held} bytes are held for nobody")) }

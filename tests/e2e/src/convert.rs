@@ -1,5 +1,5 @@
-//! The metadata goes from one engine to the next by commands that are killed with -9 on the way; and PostgreSQL gets its index of shared
-//! contents while tenants write.
+//! Converts the metadata between engines while killing the command with SIGKILL, and builds PostgreSQL's
+//! index of shared contents while tenants write.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -23,7 +23,7 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// The file that names a new database.
+/// Creates a database and returns a file that contains its URL.
 fn database(beside: &Path, name: &str) -> PathBuf {
     let url = beside.join(name);
     fs::write(&url, Postgres::shared().database()).unwrap();
@@ -31,7 +31,8 @@ fn database(beside: &Path, name: &str) -> PathBuf {
     url
 }
 
-/// Runs `hay` again and again, and kills it a little later each time, until it comes to its end. Gives how often it was killed.
+/// Runs `hay` repeatedly, killing it a little later each time, until it finishes. Returns the number of
+/// kills.
 fn killed_until_done(args: &[&str], random: &mut StdRng) -> u32 {
     let (mut after, mut kills) = (Duration::from_millis(5), 0);
     loop {
@@ -82,7 +83,8 @@ async fn convert_goes_through_every_engine_and_postgresql_however_often_it_is_ki
     killed(&convert(&["--to", "rocksdb"]));
     assert_eq!(digest(&convert(&["--to", "leveldb"])), before);
 
-    // The digests of these leave out what only a log needs: the first and the last command tell them.
+    // These digests omit rows that only a Raft log needs, so compare the first of these conversions with the
+    // last.
     let urls = ["first.url", "second.url"].map(|name| database(holder.path(), name));
     let (there, back) = (["--to", "postgres"], ["--from", "postgres", "--to", "rocksdb"]);
     let with = |args: &[&'static str], n: usize| {
@@ -128,7 +130,7 @@ async fn convert_brings_in_the_index_of_shared_contents_while_two_tenants_store_
                 api.put(&n.to_string(), Pattern::new(seed.wrapping_add(n), 100).bytes()).await.ok();
             }
             count.fetch_add(1, Ordering::Relaxed);
-            // No faster than the merger can follow.
+            // Stay slow enough for the merger to keep up.
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });

@@ -1,11 +1,11 @@
-//! How many inner calls an HTTP request makes, by the counters of the client layer (`/metrics`).
+//! Counts the internal calls per HTTP request, using the RPC client's counters in `/metrics`.
 
 use std::collections::BTreeMap;
 
 use crate::harness::{Api, Pattern, Server, hay, heavy, seed};
 use crate::staging::staged;
 
-/// Calls that happen beside requests, however many there are: kept apart, and bounded on their own.
+/// Background calls that do not depend on the number of requests. They are counted and bounded separately.
 const BESIDE: &[&str] = &[
     "heartbeat",
     "watch_volume_map",
@@ -16,14 +16,14 @@ const BESIDE: &[&str] = &[
     "cluster_status",
     "volume_status",
     "keep_keys",
-    // Who reads the metrics is asked for once a reading.
+    // Each read of the metrics makes one call to authenticate.
     "whoami",
 ];
 const REPEATS: u64 = 100;
-/// On a slow machine some calls of them are made twice. One more for each request is still seen.
+/// Allowance for retried calls on a slow machine. One extra call per request still exceeds it.
 const REPEATED_MAX: u64 = REPEATS / 2;
 
-/// Whether a method was called beside the requests. One call of the packer stores what many of them brought.
+/// Whether these calls were background work. The packer appends the contents of many requests in one call.
 fn is_beside(method: &str, calls: f64) -> bool {
     BESIDE.contains(&method) || (method == "append_batch" && calls < REPEATS as f64 / 8.0)
 }
@@ -49,14 +49,14 @@ impl Counted {
     }
 }
 
-/// Calls of `REPEATS` requests one after the other; fails when there are more than `most` for each.
+/// Makes `REPEATS` sequential requests, and fails if they need more than `most` internal calls each.
 pub(crate) async fn at_most<F: Future<Output = ()>>(
     server: &Server,
     name: &str,
     most: u64,
     request: impl Fn(u64) -> F,
 ) {
-    // What is fetched once and kept (sessions, leases, the volume map) is not part of a request.
+    // Warm up the caches (sessions, leases, the volume map), whose calls do not count.
     request(REPEATS).await;
     let before = Counted::now(server);
     for n in 0..REPEATS {
@@ -74,7 +74,7 @@ pub(crate) async fn at_most<F: Future<Output = ()>>(
     assert!(beside <= REPEATS as f64 / 4.0, "{name}: what should be kept is fetched anew: {beside}");
 }
 
-/// A tenant that a folder of the first one is open to.
+/// Creates a tenant with a grant on `folder` of the default tenant.
 fn guest(server: &Server, folder: &str) -> Api {
     let run =
         |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok().text();
@@ -92,9 +92,9 @@ async fn counts_of_inner_calls_for_small_requests() {
     staged(&server, "small contents may come with their puts", |staging| staging["bytes_max"] == 8192).await;
 
     for (size, base, calls) in [(1u64, 1000, 1), (4096, 2000, 1), (65_536, 3000, 3)] {
-        // What the packer stores on the way must not be taken for these.
+        // Wait for the packer, so that its appends are not attributed to these requests.
         staged(&server, "all are packed", |staging| staging["contents"] == 0).await;
-        // One byte alone would be a content that is owned already.
+        // One-byte contents would repeat and be deduplicated.
         let content = move |n: u64| Pattern::new(seed.wrapping_add(base + n), size.max(16)).bytes();
         at_most(&server, &format!("PUT of {size} new bytes"), calls, |n| async move {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();

@@ -1,4 +1,4 @@
-//! Every distinct content once: the same folder twice, and what is left when one, then both are gone.
+//! Deduplication: a folder uploaded twice is stored once, and deleting each upload releases its references.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::harness::{Api, Pattern, Server, Start, compare_trees, eventually_async, hay, heavy, seed};
 
-/// Dropped references of large files are drained in batches.
+/// The references of deleted large files are released in batches.
 const DRAINED_WITHIN: Duration = Duration::from_secs(180);
 
-/// A number of the cluster's status, wherever in it the name stands.
+/// Finds a number by name at any depth of the cluster status.
 fn number(value: &Value, name: &str) -> Option<u64> {
     match value {
         Value::Object(map) => {
@@ -27,7 +27,7 @@ async fn status(api: &Api, name: &str) -> u64 {
     number(&status, name).unwrap_or_else(|| panic!("the status has no {name}: {status}"))
 }
 
-/// Waits until a number of the status is that.
+/// Waits until the named number in the status equals `wanted`.
 async fn comes_to(api: &Api, name: &str, wanted: u64) {
     eventually_async(&format!("{name} comes to {wanted}"), DRAINED_WITHIN, || async move {
         match status(api, name).await {
@@ -38,7 +38,7 @@ async fn comes_to(api: &Api, name: &str, wanted: u64) {
     .await;
 }
 
-/// Bytes of all volumes up to their last needle, after a restart: every volume has been reported then.
+/// Returns the used size of all volumes. Restarts the server first, so that every volume's report is current.
 async fn volume_bytes(server: &mut Server) -> u64 {
     assert!(server.stop().success(), "an orderly end");
     server.restart();
@@ -51,8 +51,8 @@ async fn volume_bytes(server: &mut Server) -> u64 {
     volumes.iter().map(|v| number(v, "size_bytes").unwrap_or_else(|| panic!("no size in {v}"))).sum()
 }
 
-/// A folder of 600 files of all sizes, some with the same content, one of several chunks. Returns the bytes of its
-/// distinct contents, but for the shortest, which may be alike by chance.
+/// Creates 600 files of various sizes, some with equal content, and files of several chunks. Returns the size
+/// of the distinct contents, excluding the shortest, which may be equal by chance.
 fn make_folder(root: &Path, seed: u64) -> u64 {
     let sizes = [0, 1, 100, 4096, 5000, 65_536, 100_000, 300_000];
     let mut distinct = (40 << 20) + 77 + (8 << 20);
@@ -69,7 +69,7 @@ fn make_folder(root: &Path, seed: u64) -> u64 {
         std::fs::write(dir.join(format!("f{n}")), pattern.bytes()).unwrap();
     }
     std::fs::write(root.join("large"), Pattern::new(seed + 10_000, (40 << 20) + 77).bytes()).unwrap();
-    // The same chunk many times in one file.
+    // A file that repeats one chunk.
     let chunk = Pattern::new(seed + 20_000, 8 << 20).bytes();
     std::fs::write(root.join("repeats"), chunk.repeat(5)).unwrap();
     distinct
@@ -116,7 +116,7 @@ async fn dedup_the_same_folder_twice_is_stored_once() {
         comes_to(api, name, 0).await;
     }
     assert!(status(api, "delete_queue").await > 0, "the copies wait for the collector");
-    // What is written now gets copies that are there.
+    // New writes must get live copies.
     hay_here(&server, &["put", "-r", &source_text, "/three"]);
     let again = folder.path().join("again");
     hay_here(&server, &["get", "-r", "/three", again.to_str().unwrap()]);
@@ -138,11 +138,11 @@ async fn dedup_counts_references_exactly_while_many_write_the_same() {
             async move { api.put(&format!("same/{n}/{writer}"), pattern.bytes()).await.ok() }
         });
         join_all(writes).await;
-        // What a slow machine had to begin anew is given up by itself.
+        // On a slow machine, the references of restarted uploads are released in the background.
         comes_to(&api, "references", WRITERS as u64 * chunks).await;
         comes_to(&api, "contents_owned", chunks).await;
 
-        // Onto themselves: nothing changes.
+        // Overwriting the files with the same content changes nothing.
         join_all((0..WRITERS).map(|writer| {
             let api = api.clone();
             async move { api.put(&format!("same/{n}/{writer}"), pattern.bytes()).await.ok() }

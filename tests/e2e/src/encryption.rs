@@ -1,4 +1,4 @@
-//! Contents that are encrypted at rest: nobody finds them on the disks, and without their keys nobody reads them.
+//! Encryption at rest: no plaintext reaches the disks, and contents are unreadable without their keys.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -14,10 +14,10 @@ use crate::counts::at_most;
 use crate::harness::{Api, Pattern, Ran, Server, Start, eventually_async, hay, heavy, regular_files, seed};
 use crate::staging::staged;
 
-/// Gateways look every ten seconds for what tenants that are gone have left.
+/// Gateways check every ten seconds for secrets of deleted tenants that need rewrapping.
 const REOPENED_WITHIN: Duration = Duration::from_secs(180);
 
-/// A text that nothing else says, or the front of a hash.
+/// A byte string to search for: a unique text, or a hash prefix.
 type Mark = [u8; 8];
 
 fn run(server: &Server, args: &[&str]) -> Ran {
@@ -30,7 +30,7 @@ fn tenant(server: &Server, name: &str) -> Api {
     server.api().with_token(Some(&token))
 }
 
-/// Adds a master key to those in a file, and gives the names of all.
+/// Adds a master key to a key file and returns the names of all its keys.
 fn new_master_key(file: &Path) -> Vec<String> {
     let made = hay(&["encryption", "new-master-key", file.to_str().unwrap(), "--json"], &[]).ok().json();
     made["master_keys"].as_array().unwrap().iter().map(|name| name.as_str().unwrap().to_owned()).collect()
@@ -40,7 +40,7 @@ fn with_keys(file: &Path) -> Start {
     Start { args: vec![format!("--master-key-file={}", file.display())], ..Start::default() }
 }
 
-/// A file of master keys that has one, and what keeps it.
+/// Creates a key file with one master key. Also returns its temporary directory.
 fn key_file() -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("master.key");
@@ -52,7 +52,7 @@ fn status(server: &Server) -> Value {
     run(server, &["encryption", "status", "--json"]).ok().json()
 }
 
-/// So many bytes that do not shrink, with the mark in every thousand of them.
+/// Returns `len` incompressible bytes with `mark` every 1,000 bytes.
 fn marked(mark: &Mark, seed: u64, len: u64) -> Vec<u8> {
     let mut bytes = Pattern::new(seed, len).bytes();
     for front in bytes.chunks_mut(1000).filter_map(|part| part.first_chunk_mut()) {
@@ -61,13 +61,13 @@ fn marked(mark: &Mark, seed: u64, len: u64) -> Vec<u8> {
     bytes
 }
 
-/// The front of the hash of the first chunk, by which its needle is named where it is not encrypted.
+/// The prefix of the first chunk's hash, which is the needle key of an unencrypted chunk.
 fn front_of_hash(bytes: &[u8]) -> Mark {
     let first = bytes.chunks(8 << 20).next().unwrap();
     *Sha256::digest(first).first_chunk().unwrap()
 }
 
-/// Which of the marks stand anywhere in the files of a directory, and in which part of it.
+/// Returns the marks that occur in the files under `dir`, each with the top-level entry where it was found.
 fn found(dir: &Path, marks: &BTreeSet<Mark>) -> BTreeSet<(String, Mark)> {
     let ends: Vec<bool> = (0..=u8::MAX).map(|end| marks.iter().any(|mark| mark[7] == end)).collect();
     let mut found = BTreeSet::new();
@@ -137,7 +137,7 @@ async fn encryption_leaves_nothing_on_the_disks_that_could_be_read() {
         found(&server.dir().join("volume"), &hashes).into_iter().map(|(_, mark)| mark).collect();
     assert_eq!(named, (0..3).map(|n| front_of_hash(&bytes(n))).collect());
 
-    // Without the key nothing of it is read, and nothing is stored in the clear instead.
+    // Without the key, reads fail and writes do not fall back to plaintext.
     let without = Server::start_with(Start { dir: Some(server.dir().to_owned()), ..Start::default() });
     for (path, ..) in &files[3..] {
         without.api().get(path).await.refused(503, "key_unavailable");
@@ -181,7 +181,7 @@ async fn encryption_is_said_of_directories_and_goes_with_them() {
     run(&server, &["encryption", "set", "/tenant:says/moved/sub", "inherit"]).ok();
     assert_eq!(at("moved/sub/x"), ("tenant".into(), said_of("moved/")));
 
-    // It is for administrators; the tenant sees how its own is kept.
+    // Only administrators can set policies, but a tenant can read its own.
     let wanted = json!({ "path": "/", "encryption": "none" }).to_string();
     own.send(Method::PUT, "/api/nfs/encryption", &[], wanted).await.refused(403, "forbidden");
     own.send(Method::GET, "/api/nfs/encryption/status", &[], "").await.refused(403, "forbidden");
@@ -235,7 +235,7 @@ async fn encryption_by_tenant_ends_with_the_tenant_but_for_those_who_imported() 
     server.restart();
     let friend = server.api().with_token(friend.token());
     reads(&friend).await;
-    // What he has he can give on, and what comes of it ends with him in the same way.
+    // Deleting the importer destroys its secret in the same way.
     run(&server, &["tenant", "delete", "stays", "--yes"]).ok();
     assert_eq!(secrets(&status(&server)), 0, "nothing opens what he had");
 }
@@ -291,7 +291,7 @@ async fn encryption_gets_another_master_key_while_all_go_on() {
     let needed = &status(&server)["master_keys"];
     assert_eq!(needed, &json!([{ "name": names[1], "secrets": 21 }]));
 
-    // The old one opens nothing any more, and is not missed.
+    // The old key alone no longer decrypts anything, and the new key alone is sufficient.
     let both = std::fs::read_to_string(&keys).unwrap();
     std::fs::write(&keys, &old).unwrap();
     server.restart();
@@ -323,7 +323,7 @@ async fn encryption_takes_nothing_for_stored_whose_master_key_is_lost() {
         let again = format!("{path}-again");
         api.put(&again, bytes(n)).await.refused(503, "key_unavailable");
         api.get(&again).await.refused(404, "not_found");
-        // As docs/encryption.md says.
+        // The recovery procedure from docs/encryption.md.
         api.delete(path).await.ok();
         api.put(path, bytes(n)).await.ok();
         assert!(api.get(path).await.ok().body == bytes(n), "{path}");
@@ -347,7 +347,7 @@ async fn encryption_covers_backups_in_the_volumes_and_the_master_key_opens_them(
     run(&server, &["encryption", "set", "/", "tenant"]).ok();
     let master_key = backed_up(&server).await;
 
-    // Then the master key is changed, and all metadata are lost.
+    // Rotate the master key, then lose all metadata.
     let names = new_master_key(&keys);
     assert_eq!(master_key.as_ref(), names.first());
     server.restart();

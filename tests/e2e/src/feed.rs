@@ -1,4 +1,4 @@
-//! Those who follow what changes miss nothing and repeat nothing, whoever is killed.
+//! Change-feed readers miss and repeat nothing, whichever process is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -28,7 +28,7 @@ fn text<'v>(change: &'v Value, field: &str) -> &'v str {
     change[field].as_str().unwrap_or_else(|| panic!("no {field} in {change}"))
 }
 
-/// All changes after a cursor, as they are told.
+/// Returns all changes after a cursor, in feed order.
 async fn all_after(api: &Api, after: &str) -> Vec<Value> {
     let (mut all, mut after) = (Vec::new(), after.to_owned());
     loop {
@@ -41,7 +41,7 @@ async fn all_after(api: &Api, after: &str) -> Vec<Value> {
     }
 }
 
-/// `hay watch` that writes its lines to a file, and is begun again behind the last whole one.
+/// A `hay watch` process that writes to a file and is restarted from the cursor of its last complete line.
 struct Follower {
     lines: PathBuf,
     start: String,
@@ -56,7 +56,7 @@ impl Follower {
         Self { lines, start: start.to_owned(), environment, child }
     }
 
-    /// Its whole lines. What was cut off is removed.
+    /// Parses the complete lines, ignoring a truncated last one.
     fn seen(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(&self.lines).unwrap();
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
@@ -99,8 +99,8 @@ fn spawn(lines: &Path, after: &str, environment: &[(&'static str, String)]) -> C
         .unwrap()
 }
 
-/// Puts, renames and removes in a directory of its own. Gives the ETags of the contents whose puts were answered, and of all that it
-/// sent: each is another.
+/// Writes, renames and deletes files in the writer's own directory. Returns the ETags of the acknowledged
+/// writes and of all attempted ones. Every content is unique.
 async fn write(api: Api, number: u64, seed: u64, stop: Arc<AtomicBool>) -> (Vec<String>, BTreeSet<String>) {
     let mut random = StdRng::seed_from_u64(seed);
     let (mut done, mut sent) = (Vec::new(), BTreeSet::new());
@@ -122,7 +122,7 @@ async fn write(api: Api, number: u64, seed: u64, stop: Arc<AtomicBool>) -> (Vec<
                 sent.insert(tag.clone());
                 match api.try_put(&path, content).await {
                     Ok(answer) if answer.is_success() => done.push(tag),
-                    // A gateway that is gone refuses a thousand times a second.
+                    // Back off, because a dead gateway refuses connections immediately.
                     _ => tokio::time::sleep(Duration::from_millis(20)).await,
                 }
             }
@@ -131,7 +131,7 @@ async fn write(api: Api, number: u64, seed: u64, stop: Arc<AtomicBool>) -> (Vec<
     (done, sent)
 }
 
-/// The tree that the changes make, as a listing shows it.
+/// Replays the changes into a map of paths to ETags, comparable to a listing.
 fn replay(changes: &[Value]) -> BTreeMap<String, Value> {
     let mut tree: BTreeMap<String, Value> = BTreeMap::new();
     for change in changes {
@@ -188,7 +188,7 @@ async fn feed_readers_that_are_killed_at_random_miss_and_repeat_nothing() {
     for round in 0..rounds {
         tokio::time::sleep(Duration::from_millis(random.random_range(50..1_500))).await;
         follower.kill_and_go_on();
-        // Every other time a filer is killed too, or the gateway that it listens to.
+        // In every other round, also kill a filer or the reader's gateway.
         if round % 2 == 0 {
             let killed = ["filer-1", "filer-2", "filer-3", "gateway-1"][random.random_range(0..4)];
             cluster.process(killed).kill();
@@ -249,14 +249,14 @@ async fn feed_pages_prefixes_and_cursors_over_http_and_by_hay_watch() {
         .collect();
     assert_eq!(told, [("created", "a/"), ("created", "a/b c"), ("replaced", "a/b c")]);
     assert_eq!(changes["changes"][2]["etag"], api.head("a/b c").await.etag());
-    // One that waits is answered by what comes.
+    // A long poll returns when a change arrives.
     let next = text(&changes, "next").to_owned();
     let query = format!("after={next}&prefix=a/&wait=60");
     let (late, put) = tokio::join!(page(&api, &query), api.put("a/late", ""));
     put.ok();
     assert_eq!(late["changes"][0]["path"], "a/late");
 
-    // Administrators follow any tree, others their own.
+    // Administrators can watch any tree, and other callers only their own.
     let admin = server.api();
     let theirs = page(&admin, "after=oldest&limit=1&prefix=tenant:watched/d").await;
     assert_eq!((&theirs["changes"][0]["path"], &theirs["more"]), (&json!("tenant:watched/d"), &json!(true)));

@@ -1,4 +1,4 @@
-//! Real files in, real files out, by `hay put -r` and `hay get -r`, compared by the test itself.
+//! Round trips of real files through `hay put -r` and `hay get -r`, compared by the test itself.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,7 +9,7 @@ use crate::harness::{
     Pattern, Server, Stopwatch, amount, compare_trees, hay, heavy, regular_files, same_bytes, seed, soaking,
 };
 
-/// Where a machine with Debian and Rust has files of all sizes.
+/// Directories with files of all sizes on a machine with Debian and Rust.
 fn sources() -> Vec<(&'static str, PathBuf)> {
     let rust = Command::new("rustc").args(["--print", "sysroot"]).output().ok();
     let rust = rust.map(|o| PathBuf::from(String::from_utf8_lossy(&o.stdout).trim().to_owned()));
@@ -27,8 +27,8 @@ fn sources() -> Vec<(&'static str, PathBuf)> {
     .collect()
 }
 
-/// Copies about `count` files with at most `bytes` of the sources into `to`: every n-th of each, so that all kinds are
-/// there, and the largest ones that fit.
+/// Copies about `count` source files, at most `bytes` in total, into `to`. Takes every n-th file by size to
+/// cover all kinds, starting with the largest that fit.
 pub(crate) fn sample(to: &Path, count: usize, bytes: u64) {
     let sources = sources();
     let (share, room) = (count / sources.len(), bytes / sources.len() as u64);
@@ -50,7 +50,7 @@ pub(crate) fn sample(to: &Path, count: usize, bytes: u64) {
     }
 }
 
-/// Puts `source` under `name`, gets it back and compares.
+/// Uploads `source` under `name`, downloads it and compares.
 fn round_trip(server: &Server, source: &Path, name: &str, back: &Path) -> (usize, u64) {
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
@@ -92,7 +92,7 @@ async fn files_of_a_real_system_come_back_byte_for_byte() {
         sample(&corpus, wanted + wanted / 3, 600 << 20);
         make_odd_ones(&corpus);
         files += round_trip(&server, &corpus, "corpus", &holder.path().join("back")).0;
-        // And once more after a restart: nothing lived in memory only.
+        // Repeat after a restart, to show that nothing was only in memory.
         server.restart();
         let credentials = server.credentials();
         let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
@@ -101,7 +101,7 @@ async fn files_of_a_real_system_come_back_byte_for_byte() {
         assert!(compare_trees(&corpus, &again).is_empty(), "after a restart");
         assert!(again.join("odd/empty-directory").is_dir(), "empty directories are kept");
         assert!(!again.join("odd/link").exists(), "symlinks are skipped");
-        // The same by the command's own comparison.
+        // `hay diff` must agree.
         hay(&["diff", "-r", corpus.to_str().unwrap(), "/corpus"], &env).ok();
     }
     println!("{files} files in all");
@@ -127,7 +127,7 @@ pub(crate) fn make_odd_ones(corpus: &Path) {
     std::fs::write(deep.join("file"), "deep").unwrap();
 }
 
-/// A file with holes and bytes between them: zeros make the same chunk again and again.
+/// Creates a sparse file with data between its holes. The holes produce repeated chunks of zeros.
 pub(crate) fn make_large(path: &Path, bytes: u64, seed: u64) {
     let file = File::create(path).unwrap();
     file.set_len(bytes).unwrap();
@@ -146,7 +146,7 @@ async fn files_one_large_file_comes_back_byte_for_byte() {
     let server = Server::start();
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
-    // The whole has more than 2 GiB; the part in `make test` has more chunks than one page of a manifest.
+    // A soak run uses over 2 GiB. The `make test` size still has more chunks than one manifest page.
     let bytes = amount("HAY_LARGE_BYTES", (700 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
     let (source, back) = (holder.path().join("large"), holder.path().join("back"));
     make_large(&source, bytes, seed());

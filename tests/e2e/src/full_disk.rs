@@ -1,4 +1,4 @@
-//! A full disk: refused writes, whole reads, and service again when there is room.
+//! On a full disk, writes are refused and reads continue. Writes resume when space is freed.
 
 pub mod small_disk;
 
@@ -11,11 +11,12 @@ use small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 64 * MIB;
-/// What is left to fill when the ballast lies there.
+/// Free space above the reserve once the ballast file is in place.
 const ROOM: u64 = 160 * MIB;
 /// FREE_SPACE_CHECK is half a second.
 const NOTICED_WITHIN: Duration = Duration::from_secs(120);
-/// Contents are collected, volumes sealed and compacted, and new ones made. What finds no room is tried again a minute later.
+/// Covers garbage collection, sealing, compaction and volume creation. A step that finds no space is retried
+/// a minute later.
 const ROOM_BACK_WITHIN: Duration = Duration::from_secs(400);
 
 struct Stored {
@@ -23,7 +24,7 @@ struct Stored {
     pattern: Pattern,
 }
 
-/// Writes files of these sizes in turn until one is refused; everything that was acknowledged goes into `stored`.
+/// Writes files, cycling through `sizes`, until one is refused. Adds the acknowledged ones to `stored`.
 async fn fill(api: &Api, stored: &mut Vec<Stored>, seed: u64, sizes: &[u64], most: u64) {
     for n in 0..most {
         let pattern = Pattern::new(seed + n, sizes[n as usize % sizes.len()] + n % 7);
@@ -53,7 +54,7 @@ async fn all_whole(api: &Api, stored: &[Stored], when: &str) {
     }
 }
 
-/// Reads answer again, whether or not the server calls itself ready on a full disk.
+/// Waits until reads succeed, whether or not the server reports itself ready on a full disk.
 async fn serves(server: &Server, stored: &[Stored]) {
     let api = &server.api();
     let file = &stored[0];
@@ -75,7 +76,7 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
     let seed = seed();
     let mut stored = Vec::new();
 
-    // Half a load without trouble, so that logs and volumes have been made.
+    // Write some files first, so that logs and volumes exist.
     for n in 0..20 {
         let (path, pattern) = (format!("full/before/{n}"), Pattern::new(seed ^ n, 100_000 * n));
         server.api().put(&path, pattern.bytes()).await.ok();
@@ -88,7 +89,8 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
     println!("{} files until it was full; {} bytes free", stored.len(), disk.free());
     assert!(stored.len() > 25, "it refused long before the reserve");
 
-    // Small contents still fit into what was zeroed ahead; below the reserve nothing is taken, whoever took the space.
+    // Small contents still fit in preallocated space. Below the reserve every write is refused, regardless of
+    // what used the space.
     disk.press(50);
     let api = &server.api();
     eventually_async("every write is refused below the reserve", NOTICED_WITHIN, || async move {
@@ -114,7 +116,7 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
         assert_eq!(api.get(&file.path).await.status, 404, "a delete works while full");
     }
 
-    // A crash and an orderly end, both on a full disk.
+    // Test a crash and a graceful shutdown on the full disk.
     server.restart();
     serves(&server, &stored).await;
     all_whole(&server.api(), &stored, "after a crash while full").await;
@@ -129,7 +131,7 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
     let api = &api;
     let resumed = Pattern::new(seed ^ 79, 9 * MIB);
     eventually_async("writes are taken again when there is room", NOTICED_WITHIN, || async move {
-        // Of a body that is refused only so much is read: the refusal may be lost to a reset.
+        // The server reads only part of a refused body, so a connection reset may hide the response.
         match api.try_put("full/resumed", resumed.bytes()).await.map_err(|e| e.to_string())? {
             answer if answer.is_success() => Ok(()),
             answer => Err(format!("{}: {}", answer.status, answer.text())),
@@ -162,7 +164,7 @@ async fn full_disk_fills_and_empties_under_many_writers() {
     server.api().put("full/first", "x").await.ok();
     let seed = seed();
     disk.leave(ROOM);
-    // Many at once must not overshoot the reserve to the last byte.
+    // Concurrent writers must not use up the whole reserve.
     let fillers = (0..16u64).map(|n| {
         let api = server.api();
         tokio::spawn(async move {
@@ -186,14 +188,14 @@ async fn full_disk_fills_and_empties_under_many_writers() {
     drop(server);
 }
 
-/// All of them are in volumes that take writes: no room comes back before the masters seal these.
+/// The files are all in writable volumes, so no space is reclaimed until the masters seal those.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_takes_new_files_when_all_old_ones_are_removed() {
     let _turn = heavy().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let reserve = disk.reserve().to_string();
     let mut args = vec!["--free-space-reserve", &reserve, "--gc-grace", "0s"];
-    // Looks each second for what is due, and does it at once.
+    // Check for due background jobs every second, and run them unthrottled.
     args.extend(["--scrub-every", "1s", "--background-rate", "0"]);
     let args = args.into_iter().map(str::to_owned).collect();
     let start = Start { dir: Some(disk.path().join("data")), args, port_only: true };
@@ -208,7 +210,7 @@ async fn full_disk_takes_new_files_when_all_old_ones_are_removed() {
     for file in &stored {
         api.delete(&file.path).await.ok();
     }
-    // More than is left beside them.
+    // Larger than the space that is free without reclaiming the deleted files.
     let again = Pattern::new(seed ^ 77, 100 * MIB);
     let body = Bytes::from(again.bytes());
     eventually_async("there is room again", ROOM_BACK_WITHIN, || async {

@@ -1,4 +1,4 @@
-//! The room of removed files comes back, and nothing that a file has goes with it.
+//! Garbage collection reclaims the space of deleted files and never deletes referenced data.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,14 +15,14 @@ use crate::harness::{
 };
 use crate::uploads;
 
-/// More than COLLECT_AGAIN_MAX: so long it may rest where nothing could be done before.
+/// Longer than COLLECT_AGAIN_MAX, the collector's maximum backoff after making no progress.
 const COLLECTED_WITHIN: Duration = Duration::from_secs(400);
 const CHUNK: u64 = 8 << 20;
 
-/// Contents by their paths.
+/// File contents by path.
 type Files = BTreeMap<String, Pattern>;
 
-/// A server that keeps nothing which no file has.
+/// Starts a server without a garbage collection grace period.
 fn start(mut start: Start) -> Server {
     start.args.extend(["--gc-grace".into(), "0s".into()]);
     Server::start_with(start)
@@ -42,7 +42,8 @@ fn sum(volumes: &[Value], name: &str) -> u64 {
     volumes.iter().filter_map(|volume| volume[name].as_u64()).sum()
 }
 
-/// Has what is left in volumes written anew. Those in which nothing is left go by themselves when they are sealed.
+/// Seals the volumes and compacts those that still hold needles. Empty ones are removed automatically once
+/// sealed.
 fn seal_and_compact(server: &Server, used: &[String]) {
     run(server, &["volume", "seal", "--yes"], used).ok();
     let left = eventually("they are sealed", COLLECTED_WITHIN, || {
@@ -57,7 +58,7 @@ fn seal_and_compact(server: &Server, used: &[String]) {
     run(server, &["volume", "compact", "--wait"], &left).ok();
 }
 
-/// Waits until every copy that is left belongs to a file; gives what the filer says then.
+/// Waits until every remaining copy is referenced by a file, and returns the filer's status.
 pub(crate) async fn all_collected(api: &Api) -> Value {
     eventually_async("nothing waits to be collected", COLLECTED_WITHIN, || async {
         let status = api.status().await;
@@ -84,7 +85,7 @@ async fn are_whole(api: &Api, files: impl IntoIterator<Item = (String, Pattern)>
 async fn garbage_of_removed_files_gives_its_room_back_and_what_is_left_is_whole() {
     let _turn = cluster_turn().await;
     let (mut server, seed) = (start(Start::unstaged()), seed());
-    // Both kinds of volumes, and a file of several chunks. Nothing of it can be compressed.
+    // Cover both size classes and a file of several chunks. All data is incompressible.
     let file = |n: u64| {
         let len = if n == 0 { (8 << 20) + 5 } else { [300, 40_000, 700_000][n as usize % 3] };
         (format!("room/{n}"), Pattern::new(seed + n, len))
@@ -123,7 +124,7 @@ async fn garbage_of_removed_files_gives_its_room_back_and_what_is_left_is_whole(
     are_whole(&server.api(), kept.into_iter().map(|(_, file)| file)).await;
 }
 
-/// Two tenants with a key each.
+/// Creates two tenants with one key each.
 fn two_tenants(server: &Server) -> [Api; 2] {
     ["same-a", "same-b"].map(|name| {
         run(server, &["tenant", "create", name], &[]).ok();
@@ -132,13 +133,14 @@ fn two_tenants(server: &Server) -> [Api; 2] {
     })
 }
 
-/// Stores, replaces and removes few contents until it is told to stop: each comes and goes all the time. Gives the files that are left.
+/// Writes, overwrites and deletes files until `stop` is set. There are few distinct contents, so each keeps
+/// gaining and losing its references. Returns the remaining files.
 async fn come_and_go(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop: &AtomicBool) -> Files {
     let (mut own, mut random) = (Files::new(), StdRng::seed_from_u64(seed ^ writer));
     while !stop.load(Ordering::Relaxed) {
         rounds.fetch_add(1, Ordering::Relaxed);
         let path = format!("again/{writer}/{}", random.random_range(0..4));
-        // Whatever was joined and collected since it was stored.
+        // The file must be intact despite any merging and collection since it was written.
         are_whole(&api, own.get(&path).map(|pattern| (path.clone(), *pattern))).await;
         if random.random_range(0..3) == 0 {
             if own.remove(&path).is_some() {
@@ -154,7 +156,8 @@ async fn come_and_go(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop:
     own
 }
 
-/// Two tenants store, replace and remove the same contents, while their copies are joined and what nobody has is collected at once.
+/// Two tenants write, overwrite and delete the same contents, while their copies are merged and unreferenced
+/// ones are collected immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_is_never_what_somebody_has_just_stored_again_or_was_given_by_the_merger() {
     const WRITERS: u64 = 8;
@@ -195,7 +198,7 @@ async fn garbage_is_never_what_somebody_has_just_stored_again_or_was_given_by_th
     });
 }
 
-/// Killed wherever it is, in the middle of deletes and of collecting, it loses nothing and leaves nothing.
+/// A kill during deletes or garbage collection loses no data and leaks none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_that_a_kill_left_behind_is_collected_later() {
     let _turn = heavy().await;
@@ -213,7 +216,7 @@ async fn garbage_that_a_kill_left_behind_is_collected_later() {
             server.api().delete(&file(n).0).await.ok();
         }
         kept.extend((30..40).map(file));
-        // The collector looks twice in a second.
+        // The garbage collector runs twice a second.
         tokio::time::sleep(Duration::from_millis(random.random_range(0..700))).await;
         server.restart();
     }
@@ -221,7 +224,7 @@ async fn garbage_that_a_kill_left_behind_is_collected_later() {
     are_whole(&server.api(), kept).await;
 }
 
-/// Two tenants have stored the same, each with a copy of its own: when these are joined, and the garbage is compacted, the disk holds it once.
+/// Two tenants each upload their own copy of a file. After merging and compaction, the disk holds it once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_of_joined_copies_leaves_each_tenant_its_file() {
     let _turn = heavy().await;
@@ -230,11 +233,11 @@ async fn garbage_of_joined_copies_leaves_each_tenant_its_file() {
     own.args.extend(at_once.map(str::to_owned));
     let server = start(own);
     let bytes = amount("HAY_BIG_BYTES", 64 << 20, 1 << 30);
-    // What works in the background leaves most of the time to others.
+    // Background jobs use only a small share of the time.
     let within = COLLECTED_WITHIN.max(Duration::from_secs(bytes >> 21));
     let file = Pattern::new(seed(), bytes);
     let tenants = two_tenants(&server);
-    // One by a single request, one by many.
+    // One tenant uses a single PUT, the other a chunked upload.
     tenants[0].put("same", reqwest::Body::wrap_stream(pattern_stream(file))).await.ok();
     let chunks = bytes.div_ceil(CHUNK);
     let id = uploads::begin(&tenants[1], "same", (bytes as usize, CHUNK as usize)).await;
@@ -270,7 +273,7 @@ async fn garbage_of_joined_copies_leaves_each_tenant_its_file() {
     for api in &tenants {
         is_streamed_back(api, file).await;
     }
-    // One of them goes with all that it had.
+    // Delete one tenant with all its data.
     run(&server, &["tenant", "delete", "same-a", "--yes"], &[]).ok();
     eventually_async("only one of them counts on it", within, || async {
         let filer = server.api().status().await["filer"].clone();
@@ -282,7 +285,7 @@ async fn garbage_of_joined_copies_leaves_each_tenant_its_file() {
     is_streamed_back(&tenants[1], file).await;
 }
 
-/// Compares a file piece by piece: it may be larger than what the tests should hold.
+/// Compares a download incrementally, since the file may be too large to hold in memory.
 async fn is_streamed_back(api: &Api, file: Pattern) {
     let mut answer = api.get_streaming("same").await.unwrap();
     assert_eq!(answer.status(), 200);

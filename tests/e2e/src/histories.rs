@@ -1,4 +1,4 @@
-//! Recorded histories of the metadata, and whether they could have come from one filer that never fails.
+//! Records histories of metadata operations and checks that they are linearizable.
 
 pub mod checker;
 pub mod clients;

@@ -1,4 +1,4 @@
-//! What somebody tries who wants more of other tenants than he was given.
+//! Attempts to gain more access to other tenants than was granted.
 
 use futures::future::join;
 use rand::rngs::StdRng;
@@ -26,7 +26,7 @@ async fn import(api: &Api, reference: &str, target: &str) -> Answer {
     post(api, "imports", &json!({ "share_ref": reference, "target_path": target })).await
 }
 
-/// Each character of a secret is another one in its turn, or missing, or there twice.
+/// Returns variants of a secret, each with one character replaced, removed or appended.
 fn altered(secret: &str) -> Vec<String> {
     let mut all = vec![format!("{secret}0"), format!(" {secret}0"), String::new()];
     for place in 0..secret.len() {
@@ -55,11 +55,11 @@ async fn hostile_references_and_tokens_open_nothing_whatever_is_changed_in_them(
             owner.with_token(Some(&forged)).get("f").await.refused(401, "unauthenticated");
         }
     }
-    // The right one still does, once the owner says who it is for.
+    // The unaltered reference still works.
     assert_eq!(import(&thief, reference, "in").await.status, 201);
 }
 
-/// Segments that lead out of a tree, and names that look like paths of it.
+/// Tests path traversal segments, and tenant names that look like paths in another tree.
 #[tokio::test]
 async fn hostile_names_of_tenants_lead_into_no_other_tree() {
     let server = shared_server();
@@ -98,7 +98,7 @@ async fn hostile_names_of_tenants_lead_into_no_other_tree() {
             assert_eq!(answer.status, 400, "{method} {out}: {}", answer.text());
         }
     }
-    // One that is spelt in another way is another name, and nobody's.
+    // A different spelling is a different name, which no tenant has.
     for other in
         ["tenant:NAMED/reports/2026", "tenant:named /reports/2026", "tenant:tenant:named/reports/2026"]
     {
@@ -117,7 +117,7 @@ async fn hostile_heirs_of_a_tenants_name_inherit_nothing() {
     let wanted = json!({ "path": "dir/", "allowed_tenants": ["tenant:heir"] });
     let share = post(&owner, "shares", &wanted).await.ok().json();
     assert_eq!(first.get("tenant:heir-owner/dir/file").await.ok().body, "x");
-    // Whoever may let others in there does not need to: he has it already, and no more by saying so.
+    // Owner rights on one directory do not let a tenant grant itself access to the root.
     let grant = json!({ "path": "/tenant:heir-owner/", "permission": "owner", "to": "tenant:heir" });
     post(&first, "permissions", &grant).await.refused(404, "not_found");
     admin(&server, &["tenant", "delete", "heir", "--yes"]);
@@ -126,7 +126,7 @@ async fn hostile_heirs_of_a_tenants_name_inherit_nothing() {
     import(&heir, share["share_ref"].as_str().unwrap(), "in").await.refused(403, "forbidden");
 }
 
-/// Whichever comes first: what was imported is taken back, or nothing is.
+/// Either the import wins the race and is then revoked, or it fails.
 #[tokio::test]
 async fn hostile_imports_that_race_the_revocation_gain_nothing() {
     let server = shared_server();
@@ -161,10 +161,10 @@ async fn hostile_imports_that_race_the_revocation_gain_nothing() {
     println!("{came} of {rounds} imports came before the revocation");
 }
 
-/// Places are a tenant's, and not its tokens': before, two of these took all.
+/// The concurrency limit applies per tenant, so that several tokens cannot take all permits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_tenants_with_many_tokens_leave_places_to_others() {
-    /// CHANGES_WAITING_MAX, and HTTP2_STREAMS_MAX.
+    /// CHANGES_WAITING_MAX and HTTP2_STREAMS_MAX.
     const PLACES: usize = 1_024;
     const STREAMS: usize = 64;
     let _turn = heavy().await;
@@ -186,12 +186,12 @@ async fn hostile_tenants_with_many_tokens_leave_places_to_others() {
     };
     let mut waiting = tokio::task::JoinSet::new();
     (0..PLACES + PLACES / 4).for_each(|n| drop(waiting.spawn(ask(n))));
-    // Those who got no place are told so at once.
+    // Requests that get no permit are refused immediately.
     let mut refused = 0;
     while refused < PLACES / 4 {
         match waiting.join_next().await.unwrap().unwrap() {
             (_, 503) => refused += 1,
-            // On a busy machine its time may be over before all others have come.
+            // On a busy machine a long poll may time out before all others have arrived.
             (n, _) => drop(waiting.spawn(ask(n))),
         }
     }

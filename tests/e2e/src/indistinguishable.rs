@@ -1,5 +1,5 @@
-//! A tenant can't tell whether another one has the same content: not by answers, work that is done, usage or quota, and not by the time that
-//! a PUT takes.
+//! A tenant cannot detect whether another tenant stores the same content, whether from responses, internal
+//! work, usage, quota or PUT latency.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::harness::{
     Answer, Api, Pattern, Server, Start, Stopwatch, amount, etag_of, hay, heavy, seed, soaking,
 };
 
-/// Uploads of each kind whose answers and work are compared.
+/// Number of uploads of each kind whose responses and work are compared.
 const REPEATS: u64 = 6;
 
 fn run(server: &Server, args: &[&str]) -> String {
@@ -26,7 +26,8 @@ fn tenant(server: &Server, name: &str) -> Api {
     server.api().with_token(Some(token.trim()))
 }
 
-/// An answer without what differs between any two: its moment, its number, and the name of the content, which the uploader knows.
+/// Renders a response without the fields that always differ: timestamps, the request id, and the content
+/// hash, which the uploader already knows.
 fn told(answer: &Answer, bytes: &[u8]) -> String {
     let mut headers: Vec<String> = answer
         .headers
@@ -35,15 +36,15 @@ fn told(answer: &Answer, bytes: &[u8]) -> String {
         .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
         .collect();
     headers.sort();
-    // What was read is the content's own.
+    // A body of file data is not JSON and is ignored.
     let mut body: Map<String, Value> = serde_json::from_slice(&answer.body).unwrap_or_default();
     body.remove("modified");
     let text = format!("{} {headers:?} {body:?}", answer.status);
-    // Once in the header, and once more within the quotes of JSON.
+    // The ETag appears in a header and again in the JSON body.
     text.replace(etag_of(bytes).trim_matches('"'), "ETAG")
 }
 
-/// What the server counts of its work.
+/// The server's counters of internal work.
 type Work = BTreeMap<String, u64>;
 
 fn work(server: &Server) -> Work {
@@ -61,7 +62,7 @@ fn work(server: &Server) -> Work {
     all
 }
 
-/// The least of each count: what the background does meanwhile comes now and then, and not each time.
+/// Keeps the minimum increase of each counter, which filters out intermittent background work.
 fn least(seen: &mut Work, after: &Work, before: &Work) {
     for (name, count) in after {
         let count = count - before.get(name).unwrap_or(&0);
@@ -78,7 +79,7 @@ async fn indistinguishable_by_answers_work_usage_and_quota() {
     let _turn = heavy().await;
     let (server, seed) = (Server::start_with(Start::unstaged()), seed());
     let (other, own) = (tenant(&server, "other"), tenant(&server, "own"));
-    // In one chunk that is small, in one that is not, and in two.
+    // A small chunk, a large chunk and two chunks.
     for (nth, len) in [4_096, 300_000, (8 << 20) + 70_000].into_iter().enumerate() {
         let content = |n: u64| Pattern::new(seed + nth as u64 * 1_000 + n, len).bytes();
         let (mut seen, mut worked) = ([BTreeSet::new(), BTreeSet::new()], [Work::new(), Work::new()]);
@@ -87,7 +88,7 @@ async fn indistinguishable_by_answers_work_usage_and_quota() {
             if is_known {
                 other.put("theirs", bytes.clone()).await.ok();
             }
-            // Sessions and leases are there by now.
+            // Warm up sessions and leases.
             own.put("before", content(100 + n)).await.ok();
             let before = work(&server);
             let stored = own.put("file", bytes.clone()).await.ok();
@@ -104,7 +105,7 @@ async fn indistinguishable_by_answers_work_usage_and_quota() {
         let appends = worked[0]["hay_volume_appends_total"];
         assert_eq!(appends, len.div_ceil(8 << 20), "all of it is stored anew");
     }
-    // The quota takes one as it takes the other, to the byte.
+    // The quota treats both contents the same, to the byte.
     let [known, unknown] = [50_000, 50_001].map(|n| Pattern::new(seed + n, 5_000).bytes());
     other.put("theirs", known.clone()).await.ok();
     own.delete("before").await.ok();
@@ -121,12 +122,12 @@ async fn indistinguishable_by_answers_work_usage_and_quota() {
     }
 }
 
-/// How far the ranks of two samples lie apart, in standard deviations of what chance does (Mann and Whitney, 1947).
+/// The z-score of the Mann-Whitney rank test (1947) for two samples.
 fn apart(one: &[f64], two: &[f64]) -> f64 {
     let mut all: Vec<(f64, bool)> =
         one.iter().map(|time| (*time, true)).chain(two.iter().map(|time| (*time, false))).collect();
     all.sort_by(|a, b| a.0.total_cmp(&b.0));
-    // Times in nanoseconds are hardly ever equal: what ties do to the deviation is left out.
+    // No tie correction, since nanosecond timings are rarely equal.
     let ranks: f64 =
         (1..).zip(&all).filter(|(_, (_, is_one))| *is_one).map(|(rank, _)| f64::from(rank)).sum();
     let (n, m) = (one.len() as f64, two.len() as f64);
@@ -134,7 +135,7 @@ fn apart(one: &[f64], two: &[f64]) -> f64 {
     (ranks - mean) / deviation
 }
 
-/// A content that is stored.
+/// Which tenant already stores the uploaded content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HadBy {
     Nobody,
@@ -142,10 +143,10 @@ enum HadBy {
     Oneself,
 }
 
-/// How long PUTs of each kind take, in turns whose order is drawn. Gives how far the last two lie from the first.
+/// Times PUTs of each kind in random order. Returns the z-scores of `Another` and `Oneself` against `Nobody`.
 async fn compared(server: &Server, samples: u64, seed: u64) -> [f64; 2] {
     let (other, own) = (tenant(server, "timed-other"), tenant(server, "timed-own"));
-    // Beyond what comes with its put, so that bytes go to a volume, or need not.
+    // Too large to be staged, so that a new content needs an append to a volume.
     let content = |kind: HadBy, n: u64| Pattern::new(seed + 3 * n + kind as u64, 16_384).bytes();
     for n in 0..samples {
         other.put(&format!("{n}"), content(HadBy::Another, n)).await.ok();
@@ -167,7 +168,7 @@ async fn compared(server: &Server, samples: u64, seed: u64) -> [f64; 2] {
     [apart(nobody, another), apart(nobody, oneself)]
 }
 
-/// Times say something only of a machine that does nothing else: `make soak` gives them one.
+/// Timings are meaningful only on an idle machine, so this runs only under `make soak`.
 #[tokio::test]
 async fn indistinguishable_by_the_time_that_a_put_takes() {
     if !soaking() {
@@ -177,11 +178,11 @@ async fn indistinguishable_by_the_time_that_a_put_takes() {
     let seed = seed();
     let [another, oneself] = compared(&Server::start(), amount("HAY_SAMPLES", 0, 10_000), seed).await;
     println!("what another has lies {another:.1} deviations from what nobody has, one's own {oneself:.1}");
-    // By chance once in a thousand runs.
+    // This fails by chance once in a thousand runs.
     assert!(another.abs() < 3.3, "who uploads can tell what others have: {another} deviations");
     assert!(oneself > 10.0, "the same samples do not show what is there to be seen: {oneself} deviations");
 
-    // The switch does what its warning says.
+    // The flag creates the timing leak that its warning describes.
     let args = vec!["--dedup-across-tenants".to_owned()];
     let trusting = Server::start_with(Start { args, ..Start::default() });
     let [another, _] = compared(&trusting, 2_000, seed + 1_000_000).await;

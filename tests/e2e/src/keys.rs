@@ -1,4 +1,4 @@
-//! Secrets of keys: they are rotated, end, and have tokens issued that end with them.
+//! Key secrets: rotation, expiry, and issued tokens that are revoked with their key.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Answer, Api, Ran, Server, eventually_async, hay, shared_server};
 
-/// What is good for a second is over by then, on a machine that does much else.
+/// Timeout for a one-second credential to expire, even on a busy machine.
 const OVER_WITHIN: Duration = Duration::from_secs(120);
 
 fn admin(server: &Server, args: &[&str]) -> Ran {
@@ -18,7 +18,7 @@ fn with(server: &Server, token: &str) -> Api {
     server.api().with_token(Some(token.trim()))
 }
 
-/// A new tenant, and its interface by its first key.
+/// Creates a tenant and returns an API client with its first key.
 fn tenant(server: &Server, name: &str) -> Api {
     admin(server, &["tenant", "create", name]).ok();
     with(server, &admin(server, &["key", "create", name, "first"]).ok().text())
@@ -57,7 +57,7 @@ async fn keys_get_another_secret_while_the_old_one_is_good() {
         assert!(!listed.to_string().contains(secret) && !server.log().contains(secret));
     }
 
-    // What was to be good for a day is good for a second.
+    // A new rotation shortens the first secret's one-day overlap to a second.
     let third = rotate(&["--overlap", "1s"]);
     is_over("the first secret", &first).await;
     is_over("the second secret", &second).await;
@@ -106,7 +106,7 @@ async fn keys_have_tokens_issued_that_end_with_them() {
         post(&own, &format!("tokens?ttl={ttl}"), &json!({})).await.refused(400, "invalid_argument");
     }
 
-    // An administrator's makes no keys: whoever found it would be in for good.
+    // An administrator's issued token cannot create keys, or a leaked one would give permanent access.
     let of_admin = post(&server.api(), "tokens", &json!({})).await.json();
     let of_admin = with(&server, of_admin["token"].as_str().unwrap());
     of_admin.send(Method::GET, "/api/nfs/tenants", &[], "").await.ok();

@@ -1,4 +1,4 @@
-//! Every acknowledged write is there and whole after a crash, and nothing is ever half there.
+//! Every acknowledged write survives a crash intact, and no partial write is ever visible.
 
 pub mod history;
 pub mod load;
@@ -38,7 +38,7 @@ async fn killed_in_the_middle_of_writes(args: &[&str], rounds: u64) {
         tokio::time::sleep(Duration::from_millis(random.random_range(200..2_000))).await;
         server.kill();
         history = load.stop().await;
-        // Some starts are cut off too: recovery itself must bear it.
+        // Also interrupt some starts, since recovery must itself survive a crash.
         if round % 2 == 1 {
             server.start_and_kill(Duration::from_millis(random.random_range(0..400)));
         }
@@ -46,13 +46,13 @@ async fn killed_in_the_middle_of_writes(args: &[&str], rounds: u64) {
         let seen = history.verify(&server.api(), &format!("round {round}, seed {seed}")).await;
         println!("round {round}: {seen}");
     }
-    // And after an orderly end.
+    // Verify again after a graceful shutdown.
     assert!(server.stop().success());
     server.restart();
     println!("at the end: {}", history.verify(&server.api(), "the orderly end").await);
 }
 
-/// The numbers of the volumes in a state that hold anything: empty ones may go at any moment.
+/// Returns the ids of the non-empty volumes in `state`. Empty ones may be removed at any time.
 fn volumes(server: &Server, state: &str) -> Vec<String> {
     let listed = admin(server, &["volume", "list", "--json"]).ok().json();
     let all = listed["volumes"].as_array().unwrap().iter();
@@ -64,7 +64,7 @@ fn admin(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// Every volume that there is gets sealed sooner or later, and is written anew again and again.
+/// Every volume is eventually sealed and then compacted repeatedly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_while_volumes_are_compacted_loses_nothing_acknowledged() {
     let _turn = heavy().await;
@@ -73,7 +73,7 @@ async fn kill_nine_while_volumes_are_compacted_loses_nothing_acknowledged() {
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start();
     let (mut history, mut hit, mut round) = (History::new(seed), 0, 0);
-    // Each compaction may be over before the kill: then there are more rounds.
+    // Add rounds if every compaction finished before the kill.
     while round < rounds || (hit == 0 && round < 10 * rounds) {
         let load = Load::start(server.api(), history, random.random());
         tokio::time::sleep(Duration::from_millis(700)).await;
@@ -107,7 +107,7 @@ async fn kill_term_under_load_finishes_what_is_in_flight() {
         let load = Load::start(server.api(), history, seed + round);
         tokio::time::sleep(Duration::from_millis(700)).await;
         server.terminate();
-        // The writers go on for a while against a server that is ending.
+        // The writers continue for a while during the shutdown.
         tokio::time::sleep(Duration::from_millis(300)).await;
         history = load.stop().await;
         let status = server.wait_end();
@@ -126,7 +126,7 @@ async fn kill_term_waits_for_an_upload_and_a_download() {
     let stored = Pattern::new(seed + 1, 64 << 20);
     server.api().put("stored", stored.bytes()).await.ok();
 
-    // The upload has begun, and goes on when the server has been told to end.
+    // Start an upload that continues after SIGTERM.
     let (parts, body) = tokio::sync::mpsc::channel::<std::io::Result<bytes::Bytes>>(1);
     let api = server.api();
     let body =
@@ -141,7 +141,8 @@ async fn kill_term_waits_for_an_upload_and_a_download() {
 
     server.terminate();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    // Both at once: a server that ends soon cuts off who takes nothing of his answer, and storing the upload takes a while.
+    // Read concurrently: storing the upload takes a while, and a server that is shutting down disconnects
+    // clients that stop reading.
     let reading = tokio::spawn(async move {
         while let Some(part) = download.chunk().await.expect("the download goes on") {
             got.extend_from_slice(&part);
@@ -168,7 +169,7 @@ async fn kill_nine_during_the_first_start_leaves_a_usable_directory() {
     for round in 0..amount("HAY_ROUNDS", 4, 20) {
         let dir = holder.path().join(format!("data-{round}"));
         let start = Start { dir: Some(dir), ..Start::default() };
-        // The first start is cut off somewhere, then it must come up.
+        // Interrupt the first start at a random point. The next one must succeed.
         Server::cut_first_start(&start, Duration::from_millis(random.random_range(0..600)));
         let server = Server::start_with(start);
         server.api().put("x", "y").await.ok();

@@ -1,11 +1,11 @@
-//! Links between the trees of tenants, on a server that many use.
+//! Links between tenants' trees, tested on the shared server.
 
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, Api, Pattern, Ran, hay, seed, shared_server};
 
-/// A new tenant, and its interface by a key that may write.
+/// Creates a tenant and returns an API client with a writable key.
 fn tenant(name: &str) -> Api {
     let server = shared_server();
     let admin = server.credentials();
@@ -33,7 +33,8 @@ async fn links_lead_to_what_another_tenant_opens_until_it_closes_it() {
     let (owner, friend, stranger) = (tenant("links-B"), tenant("links-A"), tenant("links-C"));
     owner.put_with("shared/report.pdf", &[("content-type", "application/pdf")], "first").await.ok();
     friend.put("external/own", "x").await.ok();
-    // As the requirements write it: into a folder where the other tenant lets this one store.
+    // The request from the requirements: create the link in a folder where the other tenant grants write
+    // access.
     let wanted = json!({
         "source": "/tenant:links-B/shared/report.pdf",
         "target": "/tenant:links-A/external/partner-report.pdf",
@@ -65,10 +66,10 @@ async fn links_lead_to_what_another_tenant_opens_until_it_closes_it() {
     let told = run(&owner, &["audit", "list", "--json", "--path", "shared/report.pdf"]).ok().text();
     assert!(told.contains("\"read\""), "who reads by a link is told like any guest: {told}");
 
-    // Who sees the folder sees no more by the link than without it.
+    // Access to the folder that holds the link gives no access to its target.
     run(&friend, &["permission", "grant", "/external", "--to", "links-C"]).ok();
     stranger.get(&format!("tenant:links-A/{path}")).await.refused(404, "not_found");
-    // It is a name, and no copy: what is put there goes where it leads, from who may.
+    // A link is not a copy: writes go to the target and need permission there.
     friend.put(path, "mine").await.refused(403, "forbidden");
     owner.put("shared/report.pdf", "second").await.ok();
     assert_eq!(friend.get(path).await.ok().body, "second");
@@ -98,7 +99,7 @@ async fn links_to_a_folder_take_what_is_stored_there() {
     assert_eq!(run(&friend, &["ls", "/out/inbox"]).ok().text().trim(), "deep/");
     assert!(run(&friend, &["ls", "-l", "/out"]).ok().text().contains("inbox -> /tenant:links-inbox/inbox/"));
 
-    // Small and large, a second time under the same key, and a directory.
+    // Write a large file, a small one twice with the same idempotency key, and a directory.
     let large = Pattern::new(seed(), 20 << 20);
     let stored = friend.put("out/inbox/new/large", large.bytes()).await.ok().json();
     assert_eq!(stored["path"], "out/inbox/new/large");
@@ -113,7 +114,7 @@ async fn links_to_a_folder_take_what_is_stored_there() {
     assert_eq!(owner.head("inbox/empty/").await.status, 200);
     assert_eq!(usage(&friend).await["logical_bytes"], 0, "it is on the account of whose folder it is");
 
-    // What is removed by a path with a link in it is named by its own.
+    // Deletes do not follow links; they need the real path.
     friend.delete("out/inbox/small").await.refused(409, "is_link");
     let refused = friend.send(Method::DELETE, "/api/nfs/files/out/inbox/?recursive=true", &[], "").await;
     refused.refused(409, "is_link");

@@ -1,5 +1,5 @@
-//! Every call of the HTTP API by everybody there is: what the server says of itself in its OpenAPI document, held against what is written
-//! down here of each kind of access.
+//! The authorization matrix. Calls every operation in the server's OpenAPI document as every kind of caller,
+//! and checks the result against the rules below for the operation's access level.
 
 mod grpc;
 
@@ -10,21 +10,22 @@ use serde_json::{Value, json};
 
 use crate::harness::{Answer, Api, shared_server};
 
-/// What somebody is answered.
+/// The expected class of response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
-    /// Nobody knows the token: 401.
+    /// The token is missing or unknown: 401.
     Unknown,
-    /// He may not do this: 403.
+    /// The caller lacks permission: 403.
     Forbidden,
-    /// The same as where nothing is: 404.
+    /// The object is hidden, as if it did not exist: 404.
     Nothing,
-    /// He is let in, whatever comes of it.
+    /// The caller is authorized, though the operation may fail for other reasons.
     Done,
 }
 use Told::{Done, Forbidden as No, Nothing as Hid, Unknown as Who};
 
-/// Those who ask. All but the last and the first five belong to one tenant, whose `/common` is shared with the last three users.
+/// The kinds of caller. Those from `user` to `manager` belong to one tenant, which grants `viewer`, `editor`
+/// and `owner` those permissions on its `/common`.
 const CALLERS: [&str; 14] = [
     "nobody",
     "unknown",
@@ -42,25 +43,26 @@ const CALLERS: [&str; 14] = [
     "admin",
 ];
 
-/// By who may call something: what each of them is answered.
+/// The expected response for each access level and caller.
 #[rustfmt::skip]
 const RULES: [(&str, [Told; 14]); 9] = [
-    //                nobody unknown suspended stranger importer member user viewer editor owner reader tenant manager admin
+    // nobody unknown suspended stranger importer member user viewer editor owner reader tenant manager admin
     ("open",          [Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done]),
     ("anybody",       [Who,  Who,  No,   Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done]),
-    // Of something in a tree.
+    // Access to an entry in a tree.
     ("viewer",        [Who,  Who,  No,   Hid,  Hid,  Hid,  Hid,  Done, Done, Done, Done, Done, Done, Done]),
     ("editor",        [Who,  Who,  No,   Hid,  Hid,  Hid,  Hid,  No,   Done, Done, No,   Done, Done, Done]),
     ("owner",         [Who,  Who,  No,   Hid,  Hid,  Hid,  Hid,  No,   No,   Done, No,   Done, Done, Done]),
-    // Of the caller's own tenant.
+    // Access to the caller's own tenant.
     ("tenant",        [Who,  Who,  No,   Done, Done, Done, No,   No,   No,   No,   Done, Done, Done, Done]),
     ("tenant-writer", [Who,  Who,  No,   Done, Done, Done, No,   No,   No,   No,   No,   Done, Done, Done]),
     ("manager",       [Who,  Who,  No,   No,   No,   No,   No,   No,   No,   No,   No,   No,   Done, Done]),
     ("administrator", [Who,  Who,  No,   No,   No,   No,   No,   No,   No,   No,   No,   No,   No,   Done]),
 ];
 
-/// What stands in a parameter or a field, by its name, or first by the operation's. `CALLER` is whoever asks. Names are of what is not
-/// there, so that nothing is harmed, but for what is in the tree that is shared.
+/// Sample values for parameters and fields, keyed by `operation.name` or else by name. `CALLER` is replaced
+/// by the caller's name. Except in the shared tree, they name nonexistent objects so that the calls do no
+/// harm.
 const SAMPLES: &[(&str, &str)] = &[
     ("writeFile.path", "tenant:matrix-a/common/new-CALLER"),
     ("removeFile.path", "tenant:matrix-a/common/gone-CALLER"),
@@ -97,7 +99,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("Upload-Complete", "?0"),
     ("Upload-Offset", "0"),
     ("Upload-Length", "5"),
-    // To `tenant:matrix-a/common/tus`.
+    // The path is `tenant:matrix-a/common/tus`.
     ("Upload-Metadata", "path dGVuYW50Om1hdHJpeC1hL2NvbW1vbi90dXM="),
     ("Tus-Resumable", "1.0.0"),
     ("X-HTTP-Method-Override", "HEAD"),
@@ -105,10 +107,11 @@ const SAMPLES: &[(&str, &str)] = &[
     ("subject", "nobody"),
 ];
 
-/// What whoever may call them is answered: that it can't be. To make volumes would cost something, and this server has no master key.
+/// Operations that are expected to fail for authorized callers, with their status. Creating volumes would be
+/// expensive, and this server has no master key.
 const HARMLESS: &[(&str, u16)] = &[("createVolumes", 400), ("rotateMasterKey", 503)];
 
-/// Whether something is said of a parameter that may be left out.
+/// Whether `SAMPLES` has an operation-specific value for an optional parameter.
 fn is_said(operation: &str, name: &str) -> bool {
     SAMPLES.iter().any(|(of, _)| of.split_once('.') == Some((operation, name)))
 }
@@ -121,7 +124,7 @@ fn sample(operation: &str, name: &str, caller: &str) -> String {
     value.replace("CALLER", caller)
 }
 
-/// The server's own document.
+/// The server's OpenAPI document.
 struct Document(Value);
 
 impl Document {
@@ -132,10 +135,10 @@ impl Document {
         }
     }
 
-    /// The smallest value that a schema takes.
+    /// Builds a minimal value that satisfies a schema.
     fn smallest(&self, schema: &Value, name: &str, (operation, caller): (&str, &str)) -> Value {
         let schema = self.resolved(schema);
-        // Of several ways to say something the last says most.
+        // Use the last alternative, which is the most detailed.
         let is_some = |one: &&Value| one["type"] != "null";
         if let Some(one) = schema["anyOf"].as_array().and_then(|all| all.iter().rfind(is_some)) {
             return self.smallest(one, name, (operation, caller));
@@ -143,7 +146,7 @@ impl Document {
         if let Some(first) = schema["enum"].get(0) {
             return first.clone();
         }
-        // What may be null says so behind its type.
+        // A nullable type lists its real type first.
         match schema["type"].as_str().or_else(|| schema["type"].get(0)?.as_str()) {
             Some("string") => sample(operation, name, caller).into(),
             Some("boolean") => false.into(),
@@ -168,7 +171,7 @@ impl Document {
         }
     }
 
-    /// What a value has that its schema doesn't know, or lacks.
+    /// Lists the fields of `value` that its schema does not declare, and the required ones that are missing.
     fn misfits(&self, schema: &Value, value: &Value, at: &str) -> Vec<String> {
         let schema = self.resolved(schema);
         if let Some(one) = schema["anyOf"].as_array().filter(|_| !value.is_null()) {
@@ -201,7 +204,7 @@ impl Document {
     }
 }
 
-/// A call of the document.
+/// An operation in the OpenAPI document.
 struct Call<'d> {
     method: Method,
     path: &'d str,
@@ -223,7 +226,7 @@ fn calls(document: &Value) -> Vec<Call<'_>> {
             });
         }
     }
-    // What takes something away comes after what makes it.
+    // Run deletions after the operations that create their targets.
     calls.sort_by_key(|call| call.method == Method::DELETE);
     calls
 }
@@ -234,7 +237,7 @@ async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api))
         let name = parameter["name"].as_str().expect("a name");
         match parameter["in"].as_str() {
             Some("path") => path = path.replace(&format!("{{{name}}}"), &sample(call.id, name, caller)),
-            // Where that can be, nothing is done.
+            // Use a dry run where the operation supports it.
             Some("query") if name == "dry_run" => query.push("dry_run=true".to_owned()),
             Some("query") if parameter["required"] == true || is_said(call.id, name) => {
                 query.push(format!("{name}={}", sample(call.id, name, caller)));
@@ -256,20 +259,20 @@ async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api))
     api.send(call.method.clone(), &path, &headers, body).await
 }
 
-/// What a caller is to be told by the rules.
+/// The response that the rules require for this caller.
 fn told(call: &Call<'_>, caller: usize) -> Told {
     let rule = RULES.iter().find(|(access, _)| *access == call.access);
     let (_, row) = rule.unwrap_or_else(|| panic!("{}: no rule says who {:?} is", call.id, call.access));
-    // A tenant's own key that only reads sees who was let in, and lets in nobody.
+    // A tenant's read-only key can list permissions but not grant them.
     let only_looks = call.access == "owner" && call.method == Method::GET && CALLERS[caller] == "reader";
     if only_looks { Done } else { row[caller] }
 }
 
-/// Whether an answer is what was written down.
+/// Whether the response matches the expected class.
 fn is(answer: &Answer, told: Told, call: &Call<'_>) -> bool {
-    // What is in the tree is there: whoever is let in there finds it.
+    // Targets in the tree exist, so authorized calls on them must succeed.
     let is_in_tree = ["viewer", "editor", "owner"].contains(&call.access);
-    // An upload is open to whoever began it alone.
+    // Only the caller that started an upload can access it.
     let is_upload = is_in_tree && call.path.contains("{id}");
     match told {
         Who => answer.status == 401,
@@ -286,7 +289,7 @@ async fn post(api: &Api, path: &str, body: Value) -> Value {
     api.send(Method::POST, &format!("/api/nfs/{path}"), &[], body.to_string()).await.ok().json()
 }
 
-/// Everybody of [`CALLERS`], with what each of them needs.
+/// Creates a client for each of [`CALLERS`], with the tenants, grants and files that it needs.
 async fn everybody(admin: &Api) -> BTreeMap<&'static str, Api> {
     let key = async |tenant: &str, name: &str, more: Value| {
         let mut wanted = json!({ "tenant": tenant, "name": name, "access": "write" });

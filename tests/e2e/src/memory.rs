@@ -1,4 +1,4 @@
-//! Memory is bounded, whoever does what: a large file up and down, many clients at work, hundreds that stall.
+//! Memory stays bounded with a large transfer, many active clients and hundreds of stalled ones.
 
 mod clients;
 
@@ -16,16 +16,17 @@ use clients::{Stalled, Workers};
 
 const MIB: u64 = 1 << 20;
 const BOUND: u64 = 256 * MIB;
-/// Uploads that wait for each other do it for ever; on a slow disk, 800 MiB take minutes.
+/// Timeout that detects deadlocked uploads. It is long because 800 MiB take minutes on a slow disk.
 const FOR_EVER: Duration = Duration::from_secs(500);
-/// Memory and files of clients that have gone.
+/// Timeout for releasing the buffers and spill files of disconnected clients.
 const FREE_WITHIN: Duration = Duration::from_secs(180);
-/// Together with what is slept before, less than the half minute after which whoever sends nothing is cut off.
+/// Timeout for spilling. Together with the preceding sleep, it must stay under the 30 s after which an idle
+/// client is disconnected.
 const ASIDE_WITHIN: Duration = Duration::from_secs(20);
 const WORKERS: usize = 64;
 const STALLED: usize = 500;
 
-/// What a run came to, for the printed comparison.
+/// The measurements of a run, for the printed comparison.
 struct Figures {
     operations: u64,
     seconds: f64,
@@ -40,7 +41,7 @@ impl Figures {
     }
 }
 
-/// The large file goes up and down while the workers work.
+/// Uploads and downloads the large file while the workers run.
 async fn run(server: &Endpoint, large: Pattern, workers_seed: u64) -> Figures {
     let workers = Workers::start(server.api(), WORKERS, workers_seed);
     let watch = Stopwatch::start();
@@ -129,16 +130,16 @@ async fn stays_bounded(server: &Endpoint) {
     if soaking() {
         assert!(crowded.pace() > alone.pace() / 2.0, "stalled clients hold up those that work");
     }
-    // More than at rest: what the program and its libraries take is the system's affair.
+    // Measure growth over the idle process, whose size depends on the system and its libraries.
     assert!(peak.saturating_sub(idle) < BOUND, "the process came from {} to {} MiB", idle / MIB, peak / MIB);
     assert!((1..BOUND).contains(&buffered), "buffers came to {} MiB", buffered / MIB);
 
-    // Only the floor that holds without others, too, cuts them off: 4 KiB/s over 30 s.
+    // Memory pressure must not disconnect them; only the usual minimum rate of 4 KiB/s over 30 s may.
     if stalled_for < 25.0 {
         assert_eq!(held, STALLED, "some were cut off although they may stall for 30 s");
     }
 
-    // What stalled left nothing behind, and the server goes on without them.
+    // The stalled uploads leave nothing behind, and the server keeps working.
     drop(stalled);
     let api = server.api();
     let appeared = api.list_page("stalled", "").await;
@@ -147,7 +148,7 @@ async fn stays_bounded(server: &Endpoint) {
     nothing_is_held(server);
 }
 
-/// A stream that halts after `at` bytes until it is told to go on.
+/// A stream that pauses after `at` bytes until `go_on` becomes true.
 fn halting(
     pattern: Pattern,
     at: u64,
@@ -177,7 +178,7 @@ async fn memory_what_stalls_while_others_work_goes_on_where_it_stopped() {
     let uploads: Vec<_> = (0..UPLOADS)
         .map(|n| {
             let (api, path) = (server.api(), format!("halted/{n}"));
-            // Some are as small as to need no slot.
+            // Some uploads are small enough to need no chunk slot.
             let len = if n % 5 == 4 { 60_000 } else { 3 * MIB + n };
             let pattern = Pattern::new(seed + n, len);
             let body = Body::wrap_stream(halting(pattern, len / 3, halted.clone()));
@@ -207,7 +208,7 @@ async fn memory_what_stalls_while_others_work_goes_on_where_it_stopped() {
     nothing_is_held(&server.endpoint());
 }
 
-/// All memory and all files come back when the clients have gone.
+/// Waits until all buffers and spill files have been released.
 fn nothing_is_held(server: &Endpoint) {
     eventually("all is given back", FREE_WITHIN, || {
         let held = buffers(server).0 as f64 + server.metrics().sum("hay_gateway_set_aside_bytes");
@@ -220,7 +221,7 @@ async fn memory_many_uploads_at_once_never_wait_for_each_other_for_ever() {
     let _turn = heavy().await;
     let server = Server::start();
     let seed = seed();
-    // Their first chunks alone are three times what all chunk buffers together may hold.
+    // Their first chunks alone add up to three times the upload memory budget.
     const UPLOADS: u64 = 48;
     for (round, (same, announced)) in [(false, true), (true, true), (false, false)].into_iter().enumerate() {
         let uploads = (0..UPLOADS).map(|n| {
@@ -243,11 +244,11 @@ async fn memory_many_uploads_at_once_never_wait_for_each_other_for_ever() {
             buffers(&server.endpoint())
         );
     }
-    // Not at once: a client may have the end of its answer before the server has let go of it.
+    // Poll, because a client may receive the end of a response before the server frees its buffer.
     nothing_is_held(&server.endpoint());
 }
 
-/// What the gateway's gauge says: held now, and at most.
+/// Returns the current and peak values of the gateway's buffer gauge.
 fn buffers(server: &Endpoint) -> (u64, u64) {
     let metrics = server.metrics();
     let of = |name: &str| metrics.sum(name) as u64;
@@ -263,14 +264,14 @@ async fn memory_readers_that_stall_hold_no_chunks() {
     server.api().delete("nothing").await;
     let before = server.memory_bytes("VmHWM");
     let stalled = Stalled::reading(&server.endpoint(), STALLED, "large");
-    // While they all hang, everybody else is served.
+    // Other clients are served while the readers stall.
     let workers = Workers::start(server.api(), 16, 99);
     tokio::time::sleep(Duration::from_secs(2)).await;
     let done = workers.stop().await;
     assert!(done.iter().all(|n| *n > 0), "a worker was starved: {done:?}");
     let peak = server.memory_bytes("VmHWM");
     println!("peak before {} MiB, with {STALLED} stalled readers {} MiB", before / MIB, peak / MIB);
-    // DOWNLOAD_PREFETCH_BYTES for each of them would be a GiB.
+    // DOWNLOAD_PREFETCH_BYTES for each reader would add up to a GiB.
     assert!(peak < 2 * BOUND, "{} MiB with stalled readers", peak / MIB);
     drop(stalled);
 }

@@ -1,4 +1,4 @@
-//! Shared namespaces, on a server that many use.
+//! Shared namespaces, tested on the shared server.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ fn admin(args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", shared_server().credentials().to_str().unwrap())])
 }
 
-/// A new tenant, and its interface by a key that may write.
+/// Creates a tenant and returns an API client with a writable key.
 fn tenant(name: &str) -> Api {
     admin(&["tenant", "create", name]).ok();
     let token = admin(&["key", "create", name, "first"]).ok().text();
@@ -30,10 +30,10 @@ async fn rename(api: &Api, from: &str, to: &str) -> Answer {
 
 #[tokio::test]
 async fn namespaces_show_all_members_the_same_files_until_they_leave() {
-    // It lives as long as somebody holds it.
+    // Keep the shared server alive for this test.
     let _server = shared_server();
     let (one, two, stranger) = (tenant("ns-A"), tenant("ns-B"), tenant("ns-C"));
-    // As the requirements write it: an administrator's members belong to it at once.
+    // The request from the requirements. Members added by an administrator join immediately.
     let wanted = json!({ "path": "/shared/consortium", "members": ["tenant:ns-A", "tenant:ns-B"], "default_permission": "editor" });
     let made = create(&shared_server().api(), &wanted).await;
     assert_eq!(made.status, 201, "{}", made.text());
@@ -46,7 +46,7 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
     assert_eq!(told["members"].as_array().unwrap().iter().filter(|member| joined(member)).count(), 2);
     create(&stranger, &json!({ "path": "/shared/consortium" })).await.refused(409, "already_exists");
 
-    // Small and large, each seen by the others from their own trees at once.
+    // Small and large files are immediately visible in the other members' trees.
     let large = Pattern::new(seed(), 20 << 20);
     let stored = one.put("shared/consortium/plans/large", large.bytes()).await.ok().json();
     assert_eq!(stored["path"], "shared/consortium/plans/large");
@@ -61,7 +61,7 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
     let usage = one.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
     assert_eq!(usage["logical_bytes"], 0, "what is in it counts for none of them");
 
-    // All is done in it as in any tree, and nothing with its mount.
+    // Operations inside the namespace work as in any tree, but its mount point cannot be changed this way.
     let listed = one.list_page("shared", "").await.ok().json();
     assert_eq!(
         (&listed["entries"][0]["path"], &listed["entries"][0]["type"]),
@@ -79,7 +79,7 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
     let all = one.send(Method::DELETE, "/api/nfs/files/shared/?recursive=true", &[], "").await;
     all.refused(409, "directory_not_empty");
 
-    // Its quota holds for whoever stores there.
+    // The namespace's quota applies to all members.
     admin(&["namespace", "quota", "consortium", "--bytes", &((20 << 20) + 10).to_string()]).ok();
     two.put("shared/consortium/more", "more than ten").await.refused(413, "quota_exceeded");
     two.put("shared/consortium/more", "ten").await.ok();
@@ -87,7 +87,8 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
 
     admin(&["namespace", "remove-member", "consortium", "ns-B"]).ok();
     two.get("shared/consortium/notes").await.refused(410, "link_revoked");
-    // Nor does it become a file of his own, small or large; of a larger one he might not hear why.
+    // A write must not create a file in the former member's own tree either. With a larger body, the client
+    // might not receive the error.
     for bytes in [b"by nobody".to_vec(), vec![7; 1 << 20]] {
         two.put("shared/consortium/notes", bytes).await.refused(410, "link_revoked");
     }
@@ -128,16 +129,17 @@ async fn namespaces_of_a_tenant_are_joined_by_who_is_asked() {
     let all = run(&friend, &["get", "-r", "/", &format!("{copy}-all")]).ok().text();
     assert!(all.contains("1 shared namespace skipped"), "{all}");
 
-    // An administrator whose tenant does not belong to it is told the way, and not what holds in his own tree.
+    // An administrator whose tenant is not a member gets a hint with a member's path, instead of the policy
+    // of the administrator's own tree.
     admin(&["usage", "content", "/tenant:ns-owner/shared/lab"]).fails_naming(&["directory"]);
     for what in ["encryption", "chunking"] {
-        // By either member.
+        // The hint may name either member.
         let way = ["as /tenant:ns-", "/shared/lab/in"];
         admin(&[what, "show", "/shared/lab/in"]).fails_naming(&way);
         admin(&[what, "set", "/shared/lab/in", "inherit"]).fails_naming(&way);
         admin(&[what, "set", "/tenant:ns-owner/shared/lab/in", "inherit"]).ok();
     }
-    // Unless he has something there himself.
+    // The path is accepted if it exists in the administrator's own tree.
     shared_server().api().put("shared/lab/in/own", "own").await.ok();
     for what in ["encryption", "chunking"] {
         admin(&[what, "set", "/shared/lab/in", "inherit"]).ok();
@@ -149,7 +151,8 @@ async fn namespaces_of_a_tenant_are_joined_by_who_is_asked() {
     run(&friend, &["rm", "-r", "--yes", "/shared/lab/in"]).ok();
     assert_eq!(run(&owner, &["ls", "/shared/lab"]).ok().text().trim(), "c");
 
-    // Who follows it hears of it under the path that he has it at, and its owner reads its log.
+    // The change feed reports paths under the member's mount point, and the owner can read the namespace's
+    // audit log.
     let changes = "/api/nfs/changes?prefix=/shared/lab/&after=oldest";
     let changes = friend.send(Method::GET, changes, &[], "").await.ok().json();
     let of_c = |change: &&Value| change["path"] == "shared/lab/c" && change["from"] == "shared/lab/in/b";
@@ -158,7 +161,7 @@ async fn namespaces_of_a_tenant_are_joined_by_who_is_asked() {
     assert!(log.contains("create_namespace") && log.contains("renamed to c"), "{log}");
     assert_ne!(run(&friend, &["audit", "list", "--tenant", "/shared/lab"]).code, Some(0));
 
-    // A user needs what he would need for any other directory of his tenant.
+    // A user needs a grant, as for any other directory of the tenant.
     admin(&["user", "create", "ns-friend", "ann"]).ok();
     let token = admin(&["key", "create", "ns-friend", "ann-key", "--user", "ann"]).ok().text();
     let ann = shared_server().api().with_token(Some(token.trim()));

@@ -1,4 +1,4 @@
-//! `hay inspect` and `hay fsck`: over files that are in the tree, and over those of a server that was killed.
+//! `hay inspect` and `hay fsck`, on checked-in fixtures and on the files of a killed server.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,8 @@ use hay_real_postgres::Postgres;
 
 use crate::harness::{Ran, Server, Start, hay};
 
-/// A copy of the volumes in the newest format. `volume-server/src/store/tests/fixtures.rs` says what they hold.
+/// Copies the fixture volumes of the newest format. `volume-server/src/store/tests/fixtures.rs` describes
+/// their contents.
 fn volumes() -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     let kept = crate::harness::root().join("tests/fixtures/volumes-2");
@@ -50,7 +51,7 @@ fn offline_inspect_shows_what_the_files_hold() {
         assert!(words.iter().all(|word| shown.contains(word)), "{name}: {shown}");
     }
 
-    // Page by page it is all of them.
+    // Paging returns all records.
     let (mut offsets, mut from) = (Vec::new(), Some(0));
     while let Some(at) = from {
         let page = inspect(
@@ -76,12 +77,12 @@ fn offline_inspect_finds_needles_and_writes_them_if_they_are_whole() {
     let found = extract(&key).ok().text();
     assert!(found.contains("65537 bytes") && found.contains("/00000001"), "{found}");
     assert_eq!(fs::read(&target).unwrap().len(), 65_537);
-    // Nothing is written over.
+    // Extraction never overwrites a file.
     extract(&key).fails_naming(&["out"]);
     fs::remove_file(&target).unwrap();
     assert_eq!(inspect(&file, &["--needle", &format!("{key}/00000002")]).code, Some(3));
 
-    // Its last byte, in a block that its own sum covers.
+    // Corrupt the needle's last byte, which is in a block with its own checksum.
     let offset =
         inspect(&file, &["--needle", &key, "--json"]).ok().json()["records"][0]["offset"].as_u64().unwrap();
     flip(&file, offset as usize + 40 + 65_536);
@@ -90,7 +91,7 @@ fn offline_inspect_finds_needles_and_writes_them_if_they_are_whole() {
     let told = inspect(&file, &[]);
     assert!(told.code == Some(1) && told.text().contains(&format!("at {offset}, ")), "{}", told.text());
 
-    // Needles come out of a volume whose beginning is gone, by what its state says.
+    // With a corrupt superblock, needles can still be extracted using the state file.
     flip(&file, 20);
     let other = format!("{:032x}/00000001", 5);
     assert_eq!(extract(&other).ok().code, Some(0));
@@ -131,7 +132,7 @@ async fn offline_fsck_checks_and_repairs_what_a_killed_server_left() {
         assert_eq!(server.api().get(&format!("f/{n}")).await.ok().body, format!("content {n}"));
     }
     assert!(server.stop().success());
-    // Damage is told, and left as it is.
+    // Corruption is reported, and the file is left unchanged.
     let volumes = fs::read_dir(&inner).unwrap().map(|entry| entry.unwrap().path());
     let data: Vec<PathBuf> = volumes.filter(|path| path.extension().is_some_and(|e| e == "vol")).collect();
     let written = data
@@ -145,7 +146,7 @@ async fn offline_fsck_checks_and_repairs_what_a_killed_server_left() {
     assert!(fs::read(written).unwrap() == damaged);
 }
 
-/// The same directory as a server's, with its metadata here or there.
+/// Starts a server on `dir`. `args` selects its metadata engine.
 fn served(dir: &Path, args: &[&str]) -> Server {
     let args = args.iter().map(|arg| (*arg).to_owned()).collect();
     Server::start_with(Start { dir: Some(dir.to_owned()), args, ..Start::default() })

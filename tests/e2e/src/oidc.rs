@@ -1,4 +1,5 @@
-//! Tokens of another issuer (OpenID Connect): whoever shows one is the user who has that identity, for as long as he has it.
+//! Tokens from an external issuer (OpenID Connect). A token authenticates the user linked to its identity,
+//! for as long as the link exists.
 
 #[path = "../../../gateway/src/oidc/issuer.rs"]
 #[expect(dead_code, reason = "the gateway's own tests ask more of it")]
@@ -13,7 +14,7 @@ use crate::harness::{Answer, Api, Ran, Server, Start, eventually_async, hay};
 use issuer::{Issuer, Mood};
 
 const AUDIENCE: &str = "haystore";
-/// OIDC_ASK_PAUSE, on a machine that does much else.
+/// OIDC_ASK_PAUSE plus an allowance for a busy machine.
 const KEYS_WITHIN: Duration = Duration::from_secs(60);
 
 fn start(issuer: &Issuer) -> Server {
@@ -25,7 +26,7 @@ fn admin(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// Says what the issuer calls a user of the tenant.
+/// Links a user of the tenant to a subject at the issuer.
 fn call(server: &Server, issuer: &Issuer, user: &str, subject: &str) -> Ran {
     let named = ["--issuer", &issuer.name(), "--subject", subject];
     admin(server, &[&["user", "identity", "add", "acme", user][..], &named].concat())
@@ -62,7 +63,7 @@ async fn oidc_tokens_open_what_their_user_may_until_he_is_gone() {
     let who = ann.send(Method::GET, "/api/nfs/whoami", &[], "").await.ok().json();
     assert_eq!((&who["tenant_name"], &who["user"]), (&json!("acme"), &json!("ann")));
 
-    // He may do what the user may, and no more.
+    // The token has exactly the user's permissions.
     let eve_token = issuer.token("eve-1", AUDIENCE);
     let eve = shown(&eve_token);
     eve.put("d/file", "x").await.ok();
@@ -71,7 +72,7 @@ async fn oidc_tokens_open_what_their_user_may_until_he_is_gone() {
     let manages = manages.each_ref().map(|(name, value)| (*name, value.as_str()));
     hay(&["permission", "grant", "/d", "--to", "user:ann"], &manages).ok();
     assert_eq!(ann.get("d/file").await.ok().body, "x");
-    // Nothing that would outlast the token.
+    // It cannot create credentials that would outlive it.
     post(&eve, "tokens", json!({})).await.refused(403, "forbidden");
     post(&eve, "keys", json!({ "name": "k", "user": "ann", "access": "read" }))
         .await
@@ -84,10 +85,10 @@ async fn oidc_tokens_open_what_their_user_may_until_he_is_gone() {
         shown(bad).get("d/file").await.refused(401, "unauthenticated");
     }
 
-    // The issuer signs with another key, and is gone then.
+    // The issuer rotates its signing key, and later goes down.
     issuer.rotate("second");
     let second = issuer.token("ann-1", AUDIENCE);
-    // It is not asked for each new key at once.
+    // The gateway limits how often it fetches new keys.
     eventually_async("the issuer is asked for its new key", KEYS_WITHIN, async || {
         let answer = shown(&second).get("d/file").await;
         if answer.status == 200 { Ok(()) } else { Err(answer.text()) }

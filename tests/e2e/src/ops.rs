@@ -1,4 +1,4 @@
-//! What an operator meets: health, metrics, directories, ports, files and logs.
+//! Operator-facing behaviour: health, metrics, directories, ports, files and logs.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -13,13 +13,13 @@ use crate::harness::{
     shared_server,
 };
 
-/// Starts a server that must not come up: it ends by itself, with a reason.
+/// Runs a server that is expected to refuse to start and exit with an error.
 #[track_caller]
 fn refused(dir: &Path, http: &str) -> Ran {
     hay_within(REFUSED_WITHIN, &["server", "--dir", dir.to_str().unwrap(), "--http", http])
 }
 
-/// A start that is refused looks at a few files, on a machine that does much else.
+/// Timeout for a refused start, which only reads a few files but may run on a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(120);
 
 #[test]
@@ -28,7 +28,7 @@ fn ops_a_busy_port_is_named_with_its_flag() {
     let other = tempfile::tempdir().unwrap();
     let address = server.address().to_string();
     refused(&other.path().join("data"), &address).fails_naming(&[&address, "--http"]);
-    // Nothing that was half made stands in the way of the next start.
+    // The failed start leaves nothing that blocks the next one.
     let start = Start { dir: Some(other.path().join("data")), ..Start::default() };
     drop(Server::start_with(start));
 }
@@ -48,7 +48,7 @@ fn ops_a_volume_server_takes_no_directory_that_another_has_or_that_has_lost_its_
     let named = |name: &str| holder.path().join(name).to_str().unwrap().to_owned();
     let (dir, key) = (named("data"), named("cluster.key"));
     hay(&["cluster", "new-key", &key], &[]).ok();
-    // No master answers: for this it needs none.
+    // No master is running; these checks do not need one.
     let role = ["volume-server", "--dir", &dir, "--cluster-key", &key];
     let args = [&role[..], &["--listen", "127.0.0.1:0", "--masters", "127.0.0.1:1"]].concat();
     let owned = args.iter().map(|arg| (*arg).to_owned()).collect();
@@ -175,7 +175,8 @@ async fn ops_credentials_are_private_and_follow_the_port() {
     let text = fs::read_to_string(server.credentials()).unwrap();
     assert!(text.contains(&server.url()), "the file names the new address: {}", server.url());
 
-    // Whoever loses the file keeps the data: the way out is documented by the message, not by a silent new token.
+    // Losing the file does not affect the data. An error message explains the recovery, and no new token is
+    // issued silently.
     fs::remove_file(server.credentials()).unwrap();
     assert_eq!(server.api().list_page("", "").await.status, 200, "the server does not need the file");
 }
@@ -221,7 +222,7 @@ fn ops_addresses_beyond_loopback_are_told_loudly() {
 fn ops_more_files_than_the_soft_limit_allows() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    // As a shell with `ulimit -Sn 256` starts it.
+    // Start it from a shell with `ulimit -Sn 256`.
     let script = format!(
         "ulimit -Sn 256; exec '{}' server --dir '{}' --http 127.0.0.1:0",
         hay_binary().display(),

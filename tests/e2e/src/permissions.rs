@@ -1,11 +1,11 @@
-//! Tenants that let each other into their trees.
+//! Permissions that tenants grant each other on their trees.
 
 use reqwest::Method;
 use serde_json::json;
 
 use crate::harness::{Api, Pattern, Ran, Server, hay, seed, shared_server};
 
-/// A tenant with a key that may write.
+/// A tenant with a writable key.
 struct Tenant {
     server: std::sync::Arc<Server>,
     api: Api,

@@ -1,4 +1,4 @@
-//! What tenants may use, with many clients at the limit.
+//! Tenant quotas, including many concurrent clients at the limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,7 +54,7 @@ async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
         async move {
             let mut rng = StdRng::seed_from_u64(seed + n);
             for step in 0..24u64 {
-                // Mostly small ones, some of several chunks, with and without a length.
+                // Mostly small files and some of several chunks, with and without a declared length.
                 let size = match rng.random_range(0..24) {
                     0 => rng.random_range(9 << 20..18 << 20),
                     1..4 => rng.random_range(100_000..900_000),
@@ -69,7 +69,7 @@ async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
                 let answer = api.try_send(Method::PUT, &format!("/api/nfs/files/{path}"), &[], body).await;
                 let answer = match answer {
                     Ok(answer) => answer,
-                    // The client was still sending, and missed the answer.
+                    // The client was still sending and missed the response.
                     Err(_) if size > 8 << 20 => continue,
                     Err(error) => panic!("{path}: no answer: {error:?}"),
                 };
@@ -90,7 +90,7 @@ async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
     println!("seed {seed}: {stored} stored, {refused} refused, at the end {}", usage(&api).await);
     assert!(stored > 10 && refused > 20, "the limit was reached, and not at once");
 
-    // What was refused on its way gives back what was counted for it; and to the last byte all may be used.
+    // Uploads refused midway release their share of the quota, and the quota can be used to the last byte.
     let left = eventually_async("no upload is under way", GIVEN_BACK_WITHIN, async || {
         let now = usage(&api).await;
         if number(&now, "uploading_bytes") == 0 { Ok(QUOTA - counted(&now)) } else { Err(now.to_string()) }
@@ -113,7 +113,7 @@ async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
 async fn quota_is_said_before_a_body_is_read_and_soft_limits_are_told() {
     let server = shared_server();
     let api = tenant(&server, "quota", &["--bytes", "1MB", "--soft-bytes", "10kB", "--objects", "2"]);
-    // The rest of the body never comes: who waited for it would wait for ever.
+    // The body is never sent, so a server that waited for it would hang.
     let head = format!(
         "PUT /api/nfs/files/large HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\nContent-Length: 20000000\r\n\
          Expect: 100-continue\r\n\r\n",
@@ -128,7 +128,7 @@ async fn quota_is_said_before_a_body_is_read_and_soft_limits_are_told() {
     let warnings = usage(&api).await["warnings"].to_string();
     assert!(warnings.contains("18000") && warnings.contains("10000"), "{warnings}");
     api.put("c", "").await.refused(413, "quota_exceeded");
-    // Nor can empty directories be made without end.
+    // Empty directories count against the object limit too.
     api.put("d/", "").await.refused(413, "quota_exceeded");
     api.put("a", "shorter").await.ok();
     let shown =
@@ -141,7 +141,8 @@ async fn quota_is_said_before_a_body_is_read_and_soft_limits_are_told() {
     api.send(Method::PUT, path, &[], bad).await.refused(403, "forbidden");
 }
 
-/// Before, each left a chunk or more in the volumes for a day, however full the tenant was.
+/// Otherwise each refused upload would leave at least a chunk in the volumes for a day, however full the
+/// tenant is.
 #[tokio::test]
 async fn quota_that_is_reached_lets_nothing_be_stored_for_what_is_refused() {
     let _turn = cluster_turn().await;
@@ -151,18 +152,18 @@ async fn quota_that_is_reached_lets_nothing_be_stored_for_what_is_refused() {
     let copies = || async { number(&server.api().status().await["filer"], "copies") };
     let before = copies().await;
     for n in 0..6 {
-        // Of these the server hears only as they come how long they are.
+        // These bodies have no declared length.
         let body =
             Body::wrap_stream(pattern_stream(Pattern::new(10 + n, [300_000, 20_000_000][n as usize % 2])));
         api.put(&format!("more/{n}"), body).await.refused(413, "quota_exceeded");
     }
     assert_eq!(copies().await, before);
-    // A file makes room for the one that replaces it, and what fits is taken.
+    // A replaced file's size is credited to its replacement, and a write that fits is accepted.
     api.put("small", Body::wrap_stream(pattern_stream(Pattern::new(20, 90_000)))).await.ok();
     api.put("small", Body::wrap_stream(pattern_stream(Pattern::new(21, 99_000)))).await.ok();
 }
 
-/// Whoever sends again and again what comes to nothing fills the disks of all, whatever he may store.
+/// Otherwise a client could fill the shared disks, regardless of its quota, by repeating uploads that fail.
 #[tokio::test]
 async fn quota_counts_what_came_with_refused_uploads_for_a_while() {
     let _turn = heavy().await;
@@ -181,7 +182,7 @@ async fn quota_counts_what_came_with_refused_uploads_for_a_while() {
     };
     refused.refused(413, "quota_exceeded");
     assert!(refused.text().contains("refused or broke off") && sent > 8, "after {sent}: {}", refused.text());
-    // It is said before the body comes, and what takes no room is done as ever.
+    // The refusal comes before the body is sent, and operations that need no space still work.
     let head = format!(
         "PUT /api/nfs/files/large HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\nContent-Length: 16000000\r\n\
          Expect: 100-continue\r\n\r\n",
@@ -193,7 +194,7 @@ async fn quota_counts_what_came_with_refused_uploads_for_a_while() {
     tenant(&server, "careful", &["--bytes", "20MB"]).put("a", Pattern::new(0, 1 << 20).bytes()).await.ok();
 }
 
-/// Before, it was told that there was no room: its own first time had taken that.
+/// An idempotent retry must not be refused for the quota that its first attempt used.
 #[tokio::test]
 async fn quota_has_room_for_the_same_request_again() {
     let server = shared_server();
@@ -222,7 +223,7 @@ async fn quota_has_room_for_the_same_request_again() {
         assert_eq!((again.status, again.text()), (first.status, first.text()));
     }
     assert_eq!(api.get("log").await.ok().body.len(), 2_850_000, "nothing was appended twice");
-    // Other bytes are another request.
+    // A different body is a different request.
     append("b", 4, 2_800_000).await.refused(422, "idempotency_conflict");
     put("p", 5).await.refused(422, "idempotency_conflict");
     append("c", 3, 2_800_000).await.refused(413, "quota_exceeded");

@@ -1,4 +1,4 @@
-//! Renames over HTTP and by `hay mv`.
+//! Renames through the HTTP API and `hay mv`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +71,7 @@ fn rename_by_command_goes_into_a_directory_that_is_there() {
     run(&["mv", "/cli-mv/out", "/cli-mv/out/dir"]).fails_naming(&["into itself"]);
 }
 
-/// Enough for several commands of the background.
+/// Enough files that the background job needs several commands to move them.
 const FILES: usize = 4_500;
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill()
     let whole = api.list_all("old", true, 10_000).await.len();
     assert_eq!(whole, FILES + 10);
 
-    // Who lists either name all the while sees all of it, or nothing.
+    // Concurrent listings of either name must see all entries or none.
     let done = Arc::new(AtomicBool::new(false));
     let watch = |name: &'static str| {
         let (api, done) = (api.clone(), done.clone());
@@ -104,7 +104,7 @@ async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill()
     };
     let renaming = async {
         rename(&api, "old/", "new/name/", &[], false).await.ok();
-        // At once, wherever its rows are.
+        // The rename is visible immediately, even if the rows have not all moved yet.
         let files = [0, 1, FILES / 2, FILES - 1];
         for n in files {
             let path = format!("d{}/f{n}", n % 10);
@@ -118,7 +118,7 @@ async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill()
         assert!(seen.iter().all(|count| *count == 0 || *count == whole), "half of it was seen: {seen:?}");
     }
 
-    // Killed on the way, whatever way it has gone.
+    // Kill the server while rows may still be moving.
     rename(&api, "new/", "newer/", &[], false).await;
     server.kill();
     server.restart();

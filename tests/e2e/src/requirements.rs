@@ -1,11 +1,12 @@
-//! The calls of the requirements, to the letter: their fields are those of the HTTP interface, and these are the answers.
+//! The example calls from the requirements, verbatim. Checks that the HTTP API accepts their fields and
+//! returns the expected responses.
 
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{Api, Server, hay};
 
-/// A new tenant with a key.
+/// Creates a tenant and returns an API client with its key.
 fn tenant(server: &Server, name: &str) -> Api {
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok();
     run(&["tenant", "create", name]);
@@ -19,20 +20,20 @@ async fn post(api: &Api, route: &str, body: &str) -> Value {
     answer.json()
 }
 
-/// Takes out what is drawn anew each time.
+/// Removes and returns a field that differs in each run.
 fn take(value: &mut Value, field: &str) -> String {
     value.as_object_mut().unwrap().remove(field).unwrap().as_str().unwrap().to_owned()
 }
 
 #[tokio::test]
 async fn requirements_of_sharing_are_met_to_the_letter() {
-    // The names are taken from there, too, so the server is this test's own.
+    // Use a private server, because the tenant names also come from the requirements.
     let server = Server::start();
     let [a, b, _] = ["A", "B", "C"].map(|name| tenant(&server, name));
     b.put("shared/report.pdf", "a report").await.ok();
     b.put("files/data.csv", "1,2").await.ok();
     a.put("external/there", "").await.ok();
-    // Where A lets B put a link.
+    // A lets B create a link in this folder.
     let grant = r#"{"path":"/external","permission":"editor","to":"tenant:B"}"#;
     post(&a, "permissions", grant).await;
 
@@ -52,7 +53,8 @@ async fn requirements_of_sharing_are_met_to_the_letter() {
     assert_eq!(a.get("external/partner-report.pdf").await.ok().body, "a report");
     assert_eq!(a.get("tenant:A/external/partner-report.pdf").await.ok().body, "a report");
 
-    // create_share(path=…, expires_at="2025-12-31", allowed_tenants=["tenant:A", "tenant:C"]). Its day is over by now.
+    // create_share(path=…, expires_at="2025-12-31", allowed_tenants=["tenant:A", "tenant:C"]). That date is
+    // in the past, so the share has expired.
     let share = r#"{
         "path": "/tenant:B/files/data.csv",
         "expires_at": "2025-12-31",

@@ -1,4 +1,4 @@
-//! What a tenant takes back is closed at every gateway from the answer on, while all of them serve it to many.
+//! A revocation holds at every gateway as soon as it is acknowledged, under concurrent reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,9 +15,9 @@ use crate::harness::{
 };
 
 const GATEWAYS: usize = 3;
-/// Each way is read by so many at each gateway.
+/// Concurrent readers per access method and gateway.
 const READERS: usize = 2;
-/// Readings that must have succeeded before something is taken back, and that must have been refused after it.
+/// Minimum number of successful reads before a revocation, and of checked reads after it.
 const READ_AT_LEAST: u64 = 20;
 const READ_WITHIN: Duration = Duration::from_secs(180);
 
@@ -25,7 +25,7 @@ async fn post(api: &Api, route: &str, body: Value) -> Answer {
     api.send(Method::POST, &format!("/api/nfs/{route}"), &[], body.to_string()).await
 }
 
-/// A tenant at every gateway.
+/// Creates a tenant and returns a client for each gateway.
 fn tenant(cluster: &Cluster, name: &str) -> Vec<Api> {
     let environment = cluster.environment();
     let environment = environment.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -35,17 +35,17 @@ fn tenant(cluster: &Cluster, name: &str) -> Vec<Api> {
     cluster.apis().iter().map(|api| api.with_token(Some(token.trim()))).collect()
 }
 
-/// A way in which the owner has let another tenant read a file.
+/// One method by which the owner gives another tenant access to a file.
 struct Way {
-    /// Where the guest finds it.
+    /// The path at which the grantee reads the file.
     path: String,
-    /// How it is taken back.
+    /// The request that revokes the access.
     back: (Method, String),
-    /// What the guest hears from then on; `None`: he reads on.
+    /// The error code after the revocation, or `None` if reads still succeed.
     refusal: Option<&'static str>,
 }
 
-/// Opens `dir/` in every way.
+/// Gives access by each method: a grant, a link, and shares whose imports are withdrawn or kept.
 async fn open(owner: &Api, guest: &Api, round: u64) -> Vec<Way> {
     let dir = |name: &str| format!("{round}/{name}");
     let mut ways = Vec::new();
@@ -80,10 +80,10 @@ async fn open(owner: &Api, guest: &Api, round: u64) -> Vec<Way> {
     ways
 }
 
-/// What the readers of one way know, and have seen.
+/// State shared by the readers of one access method.
 #[derive(Default)]
 struct Seen {
-    /// The answer has come that says that it is taken back.
+    /// Whether the revocation has been acknowledged.
     is_back: AtomicBool,
     before: AtomicU64,
     after: AtomicU64,
@@ -92,7 +92,7 @@ struct Seen {
 
 async fn read_on(api: Api, path: String, refusal: Option<&'static str>, seen: Arc<Seen>) {
     while !seen.over.load(Ordering::SeqCst) {
-        // Looked at before the request leaves: what was under way may still be served.
+        // Check before sending, because a request already in flight may still succeed.
         let is_back = seen.is_back.load(Ordering::SeqCst);
         let answer = api.get(&path).await;
         match (is_back, refusal) {
@@ -147,7 +147,7 @@ async fn revocation_holds_at_every_gateway_from_the_answer_on() {
             many("it is read while it is open", &seen.before).await;
             let (method, route) = way.back.clone();
             let watch = Stopwatch::start();
-            // At another gateway each time.
+            // Revoke through a different gateway each time.
             let api = &owner[(round as usize + nth) % GATEWAYS];
             let answer = api.send(method, &format!("/api/nfs/{route}"), &[], "").await;
             seen.is_back.store(true, Ordering::SeqCst);
@@ -165,7 +165,8 @@ async fn revocation_holds_at_every_gateway_from_the_answer_on() {
     println!("{served} readings before and {refused} after; the slowest revocation took {slowest:.3} s");
 }
 
-/// Chunks that are asked for together, and how many bytes that is: a download goes on for no more than these.
+/// Number of chunks that a gateway looks up at once. After a revocation, a download continues for at most
+/// this many.
 const TOGETHER: u64 = 64;
 const CHUNK: u64 = 8 << 20;
 
@@ -180,7 +181,7 @@ async fn revocation_ends_a_download_that_is_under_way() {
         let token = run(&["key", "create", name, "first"]);
         server.api().with_token(Some(token.trim()))
     });
-    // One chunk over and over: long to send, and quick to store.
+    // Repeat one chunk, so that the file is slow to send but quick to store.
     let chunk = Bytes::from(Pattern::new(seed(), CHUNK).bytes());
     let chunks = 2 * TOGETHER + 20;
     let body = futures::stream::iter((0..chunks).map(move |_| Ok::<_, std::io::Error>(chunk.clone())));

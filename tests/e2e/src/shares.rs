@@ -1,4 +1,4 @@
-//! Two tenants and more that share by references, on a server that many use.
+//! Shares and imports between tenants, tested on the shared server.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ fn run(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// A new tenant, and its interface by a key that may write.
+/// Creates a tenant and returns an API client with a writable key.
 fn tenant(server: &Server, name: &str) -> Api {
     run(server, &["tenant", "create", name]).ok();
     let token = run(server, &["key", "create", name, "first"]).ok().text().trim().to_owned();
@@ -20,7 +20,7 @@ async fn post(api: &Api, path: &str, body: &Value) -> Answer {
     api.send(Method::POST, path, &[], body.to_string()).await
 }
 
-/// Shares something, and gives the id and the reference.
+/// Creates a share and returns its id and reference.
 async fn share(api: &Api, wanted: Value) -> (String, String) {
     let made = post(api, "/api/nfs/shares", &wanted).await.ok().json();
     let text = |name: &str| made[name].as_str().unwrap().to_owned();
@@ -41,13 +41,13 @@ async fn shares_are_imported_as_files_of_ones_own_until_they_are_withdrawn() {
     let server = shared_server();
     let (owner, friend) = (tenant(&server, "shares-B"), tenant(&server, "shares-A"));
     let stranger = tenant(&server, "shares-D");
-    // Small ones stand in the metadata for a while, and this one has three chunks.
+    // The small files are staged for a while, and this one has three chunks.
     let large = Pattern::new(seed(), 20 << 20);
     owner.put("files/large", large.bytes()).await.ok();
     owner.put_with("files/data.csv", &[("content-type", "text/csv")], "a,b\n1,2\n").await.ok();
     owner.put("files/deep/er/x", "x").await.ok();
 
-    // As the requirements write it.
+    // The request from the requirements.
     let wanted = json!({
         "path": "/tenant:shares-B/files/data.csv", "expires_at": "2125-12-31",
         "allowed_tenants": ["tenant:shares-A", "tenant:shares-C"],
@@ -78,14 +78,14 @@ async fn shares_are_imported_as_files_of_ones_own_until_they_are_withdrawn() {
         friend.send(Method::GET, "/api/nfs/changes?after=oldest&prefix=theirs/large", &[], "").await;
     assert_eq!(changes.ok().json()["changes"][0]["change"], "created");
 
-    // What the owner does with his files is no matter of theirs.
+    // Deleting the owner's files does not affect the imports.
     let gone = owner.send(Method::DELETE, "/api/nfs/files/files/?recursive=true", &[], "").await;
     assert_eq!(gone.status, 200, "{}", gone.text());
     owner.get("files/large").await.refused(404, "not_found");
     assert!(large.is(&friend.get("theirs/large").await.ok().body));
     assert_eq!(friend.get("theirs/deep/er/x").await.ok().body, "x");
 
-    // From the answer on nobody reads it, under whatever name.
+    // Once the revocation is acknowledged, the imports are unreadable, even if renamed.
     let moved = json!({ "from": "theirs/large", "to": "mine" });
     post(&friend, "/api/nfs/rename", &moved).await.ok();
     revoke(&stranger, &id).await.refused(404, "not_found");
@@ -100,7 +100,7 @@ async fn shares_are_imported_as_files_of_ones_own_until_they_are_withdrawn() {
     let listed = friend.list_page("", "").await.ok().json();
     let mine = listed["entries"].as_array().unwrap().iter().find(|entry| entry["path"] == "mine").unwrap();
     assert!(mine["etag"].is_null(), "{mine}");
-    // It can be replaced and removed.
+    // A withdrawn file can still be replaced or deleted.
     friend.put("theirs/deep/er/x", "my own").await.ok();
     assert_eq!(friend.get("theirs/deep/er/x").await.ok().body, "my own");
     let token = friend.token().unwrap();
@@ -117,7 +117,7 @@ async fn shares_end_when_they_say() {
     import(&friend, &expired, "a").await.refused(410, "share_ended");
     import(&friend, "hays_00", "a").await.refused(404, "not_found");
 
-    // However many come at once, so many get it.
+    // The import limit holds under concurrency.
     let (id, thrice) = share(&owner, json!({ "path": "f", "max_imports": 3 })).await;
     let names: Vec<String> = (0..12).map(|n| format!("many/{n}")).collect();
     let answers = futures::future::join_all(names.iter().map(|name| import(&friend, &thrice, name))).await;
@@ -130,7 +130,7 @@ async fn shares_end_when_they_say() {
     assert_eq!((&thrice["imports"], listed.len()), (&json!(3), 2));
     assert!(thrice.get("share_ref").is_none(), "it is shown once");
 
-    // Twice the same request is one import.
+    // An idempotent retry counts as one import.
     let (_, once) = share(&owner, json!({ "path": "f", "max_imports": 1, "on_revoke": "keep" })).await;
     let body = json!({ "share_ref": once, "target_path": "once" }).to_string();
     let key = [("idempotency-key", "shares-once")];
@@ -174,13 +174,13 @@ async fn shares_by_command_with_a_password() {
     by(&theirs, &["share", "revoke", &id, "--yes"], "").ok();
     by(&mine, &["cat", "/in/a"], "").fails_naming(&["taken it back"]);
 
-    // Both are told of it.
+    // The import appears in both tenants' audit logs.
     for (token, object) in [(&theirs, "docs/"), (&mine, "in/")] {
         let told = by(token, &["audit", "list", "--json", "--path", object], "").ok().text();
         assert!(told.contains("\"import_share\""), "{told}");
     }
 
-    // An administrator shares from any tree, and is told a command that ends just that.
+    // An administrator can share from any tree, and is shown a command that revokes exactly that share.
     let made = run(&server, &["share", "create", "/tenant:command-B/docs"]).ok();
     let told: Vec<_> = made.stderr.split('`').nth(1).unwrap().split(' ').collect();
     let listed = || run(&server, &["share", "list", "--tenant", "command-B"]).ok().text();

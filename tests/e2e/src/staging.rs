@@ -1,4 +1,4 @@
-//! Small contents come with their puts, and are packed into volumes later: nobody sees where they are.
+//! Small contents are staged in the metadata and later packed into volumes, transparently to clients.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::harness::{Pattern, Server, Start, eventually_async, heavy, seed};
 
 const PACKED_WITHIN: Duration = Duration::from_secs(180);
 
-/// Waits for something that the filer says of what is staged.
+/// Waits until the filer's staging status satisfies `is`.
 pub(crate) async fn staged(server: &Server, what: &str, is: impl Fn(&Value) -> bool) -> Value {
     let api = server.api();
     eventually_async(what, PACKED_WITHIN, || async {
@@ -42,13 +42,13 @@ async fn staging_loses_nothing_when_the_server_is_killed_and_is_packed_by_the_ne
         for (path, pattern) in (round * 100..(round + 1) * 100).map(|n| file(seed, n)) {
             server.api().put(&path, pattern.bytes()).await.ok();
         }
-        // Some are packed by now, some are being packed, and some are not.
+        // At this point some contents are packed, some are being packed, and some are still staged.
         server.restart();
         are_whole(&server, seed, 0..(round + 1) * 100).await;
     }
     staged(&server, "all are packed", |staging| staging["contents"] == 0).await;
     are_whole(&server, seed, 0..500).await;
-    // Where none may come any more, what is there is packed all the same.
+    // With staging disabled, contents that are already staged are still packed.
     for (path, pattern) in (500..600).map(|n| file(seed, n)) {
         server.api().put(&path, pattern.bytes()).await.ok();
     }

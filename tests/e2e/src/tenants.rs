@@ -1,4 +1,4 @@
-//! Tenants with keys of their own, on a server that many use.
+//! Tenants and their keys, mostly tested on the shared server.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use serde_json::json;
 
 use crate::harness::{Api, Pattern, Ran, Server, eventually_async, hay, seed, shared_server};
 
-/// What a deleted tenant had is removed in the background.
+/// A deleted tenant's data is removed in the background.
 const REMOVED_WITHIN: Duration = Duration::from_secs(180);
 
 fn run(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// A new tenant, and its interface by a key that may write.
+/// Creates a tenant and returns an API client with a writable key.
 fn tenant(server: &Server, name: &str) -> Api {
     run(server, &["tenant", "create", name]).ok();
     key(server, name, "first", &[])
@@ -48,7 +48,7 @@ async fn tenants_never_see_each_others_files() {
         [("dir/".to_owned(), "directory".to_owned()), ("dir/same".to_owned(), "file".to_owned())]
     );
 
-    // Nothing tells whether there is another tenant, and nothing of another's is changed.
+    // Responses do not reveal whether another tenant exists, and its files cannot be changed.
     for path in ["tenant:sees-one/dir/same", "tenant:sees-nobody/dir/same"] {
         let refused = two.get(path).await;
         refused.refused(404, "not_found");
@@ -60,7 +60,7 @@ async fn tenants_never_see_each_others_files() {
     assert_eq!(two.get("tenant:sees-two/dir/same").await.ok().body, "of two");
     assert_eq!(one.get("dir/same").await.ok().body, "of one");
 
-    // A tenant manages nobody, itself neither.
+    // A tenant's key cannot administer any tenant, including its own.
     for path in ["tenants", "tenants/sees-two", "keys", "keys?tenant=sees-two", "cluster/status", "volumes"] {
         let (status, text) = get(&two, &format!("/api/nfs/{path}")).await;
         assert!(status == 403 && !text.contains("sees-one"), "{path}: {status} {text}");
@@ -118,7 +118,7 @@ async fn tenants_keys_open_what_they_say_until_they_are_revoked() {
     assert_eq!(reader.get("file").await.ok().body, "kept");
     assert_eq!(run(&server, &["key", "revoke", "keys", "first", "--yes"]).code, Some(3));
 
-    // A file with server and token works as the administrator's does, and nobody else can read it.
+    // A saved credentials file works like the administrator's, but with only the tenant's rights.
     let dir = tempfile::tempdir().unwrap();
     let saved = dir.path().join("keys.toml");
     let saved = saved.to_str().unwrap();
@@ -141,7 +141,7 @@ async fn tenants_made_or_ended_by_a_repeated_request_are_so_once() {
     assert_eq!(first.json()["tenant"], second.json()["tenant"]);
     api.send(Method::POST, "/api/nfs/tenants", &[], wanted.clone()).await.refused(409, "already_exists");
 
-    // The token was in the first answer alone.
+    // A token is returned only once, so the retry cannot repeat the response.
     let key = json!({ "tenant": "once", "name": "k", "access": "read" }).to_string();
     let create_key = async || api.send(Method::POST, "/api/nfs/keys", &once("tenants-2"), key.clone()).await;
     assert_eq!(create_key().await.status, 201);
@@ -154,7 +154,7 @@ async fn tenants_made_or_ended_by_a_repeated_request_are_so_once() {
         api.send(Method::POST, "/api/nfs/tenants", &once("tenants-4"), wanted.clone()).await.ok();
     }
     assert_eq!(get(&api, "/api/nfs/tenants/once").await.0, 200, "the second deletion met the new one");
-    // By a name that is nobody's any more once it was done.
+    // Retry a deletion by name, which no longer resolves after the first attempt.
     let end = async |key| api.send(Method::DELETE, "/api/nfs/tenants/once", &once(key), "").await;
     let (first, second) = (end("tenants-5").await, end("tenants-5").await);
     assert_eq!((first.status, second.status), (202, 202), "{}", second.text());
@@ -206,7 +206,7 @@ async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_
     })
     .await;
 
-    // The name is free, and whoever takes it finds nothing.
+    // The name can be reused, and the new tenant starts empty.
     let new = tenant(&server, "gone");
     assert_eq!(new.list_all("", true, 10).await, []);
     new.put("file", "x").await.ok();
@@ -232,13 +232,13 @@ async fn tenants_are_suspended_resumed_and_renamed() {
     own.put("dir/more", "y").await.refused(403, "forbidden");
     assert_eq!(seen_by_friend("stands-a").await, 404);
     assert_eq!(server.api().get("tenant:stands-a/dir/file").await.ok().body, "x");
-    // A key that it gets now is no way in.
+    // A key created during the suspension is refused too.
     key(&server, "stands-a", "second", &[]).get("dir/file").await.refused(403, "forbidden");
     run(&server, &["tenant", "resume", "stands-a"]).ok();
     assert_eq!(own.get("dir/file").await.ok().body, "x");
     assert_eq!(seen_by_friend("stands-a").await, 200);
 
-    // Sent again after its answer was lost a rename gives the same one.
+    // A retried rename returns the original response.
     let wanted = json!({ "name": "stands-c" }).to_string();
     let once = [("idempotency-key", "stands-1")];
     let rename = async || {

@@ -1,4 +1,4 @@
-//! `hay get` and `hay put` of large files: interrupted, limited, and of what changes meanwhile.
+//! `hay get` and `hay put` with interruptions, bandwidth limits and files that change between attempts.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ fn run(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// Runs `hay get` slowly, and kills it once so much of the file has come.
+/// Runs a throttled `hay get`, and kills it once `bytes` have been downloaded.
 fn interrupted(server: &Server, target: &Path, bytes: u64) {
     let mut get = Command::new(hay_binary());
     get.args(["get", "--bandwidth", "8MiB", "/large"]).arg(target);
@@ -45,7 +45,7 @@ async fn transfers_of_a_large_file_go_on_after_a_kill() {
     assert!(sent < 56 * MIB, "{sent} bytes came once more");
     assert_eq!(regular_files(dir.path()).len(), 1, "nothing is left of the part");
 
-    // What is there is not fetched again, and of another version only what differs.
+    // An up-to-date file is not fetched again, and for a changed file only the differences are.
     let before = server.metrics().sum("hay_http_sent_bytes_total") as u64;
     run(&server, &["get", "/large", target.to_str().unwrap()]).ok();
     assert_eq!(server.metrics().sum("hay_http_sent_bytes_total") as u64, before);

@@ -1,4 +1,4 @@
-//! What the documents have a reader type, typed: each line of a page's shell blocks in one shell, beside a server that was just started.
+//! Runs the shell examples of the documentation line by line against a fresh server.
 
 use std::fmt::Write;
 use std::process::{Command, Stdio};
@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::harness::{Server, Start, hay_binary, root};
 
-/// Ends what a line has written.
+/// Marks the end of each line's output.
 const MARK: &str = "-- line";
 
-/// A line of a page, and how it ended.
+/// An executed line, with its exit code and output.
 struct Typed {
     line: String,
     code: i32,
@@ -18,7 +18,7 @@ struct Typed {
 }
 
 impl Typed {
-    /// A comment says which lines are refused; every other one does what it says.
+    /// A line with a `# refused` comment must fail, and all others must succeed.
     fn is_as_promised(&self) -> bool {
         match self.line.contains("# refused") {
             true => (1..100).contains(&self.code),
@@ -27,7 +27,7 @@ impl Typed {
     }
 }
 
-/// The shell blocks below these headings of a page, in their order.
+/// Returns the shell blocks under these headings of a page, in order.
 fn blocks(page: &str, headings: &[&str]) -> Vec<String> {
     let text = std::fs::read_to_string(root().join("docs").join(page)).unwrap();
     let (mut wanted, mut block, mut found) = (false, None, Vec::new());
@@ -47,7 +47,7 @@ fn blocks(page: &str, headings: &[&str]) -> Vec<String> {
     found
 }
 
-/// The indented blocks below these headings of the README, in their order.
+/// Returns the indented blocks under these headings of the README, in order.
 fn blocks_of_readme(headings: &[&str]) -> Vec<String> {
     let text = std::fs::read_to_string(root().join("README.md")).unwrap();
     let (mut wanted, mut found, mut is_block) = (false, Vec::<String>::new(), false);
@@ -67,11 +67,11 @@ fn blocks_of_readme(headings: &[&str]) -> Vec<String> {
     found
 }
 
-/// A reader in the directory in which `make run` was started, with a shell of his own.
+/// Simulates a reader with a shell in the directory where `make run` was started.
 struct Reader {
     home: tempfile::TempDir,
     server: Server,
-    /// What was typed so far: names that the shell was given hold on.
+    /// The aliases and exports of earlier blocks, which must stay in effect.
     before: String,
 }
 
@@ -91,28 +91,28 @@ impl Reader {
         let mut shell = Command::new("bash");
         shell.args(["-c", script]).current_dir(self.home.path()).env("PATH", path);
         shell.env_remove("HAY_SERVER").env_remove("HAY_TOKEN").env_remove("HAY_CREDENTIALS");
-        // Where programs are told of a proxy, curl would look for the server there.
+        // Stop curl from using a proxy configured in the environment.
         shell.env("no_proxy", "127.0.0.1");
         let output = shell.stdin(Stdio::null()).output().unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The only field `name` that a command's JSON has.
+    /// Runs a command and returns the field `name` of the first element of `list` in its JSON output.
     fn told(&self, command: &str, list: &str, name: &str) -> String {
         let text = self.shell(command);
         let told: Value = serde_json::from_str(&text).unwrap_or_else(|e| panic!("{command}: {e}: {text}"));
         told[list][0][name].as_str().unwrap_or_else(|| panic!("{command}: {told}")).to_owned()
     }
 
-    /// Types a block line by line.
+    /// Runs a block line by line, and checks each exit code.
     fn types(&mut self, block: &str) -> Vec<Typed> {
-        // Names and aliases were given in earlier blocks: what else these did is not done again.
+        // Replay only the aliases and exports of earlier blocks, not their other commands.
         let is_name = |line: &&&str| line.starts_with("alias ") || line.starts_with("export ");
         let mut script = String::from("shopt -s expand_aliases\nexec 2>&1\n");
         script += &self.before;
         let lines: Vec<&str> = block.lines().filter(|line| !line.trim().is_empty()).collect();
         for line in &lines {
-            // What is typed is read before the next line is: so a shell knows an alias from there on.
+            // Keep each command on its own line, because an alias takes effect only from the next line.
             writeln!(script, "{line}\nprintf '\\n{MARK} %d\\n' $?").unwrap();
         }
         let names = lines.iter().filter(is_name).map(|line| format!("{line}\n"));

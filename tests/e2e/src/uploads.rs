@@ -1,4 +1,4 @@
-//! Files that come by several requests, and go on where they were interrupted: in numbered chunks, by tus, and as the IETF has it.
+//! Resumable uploads by numbered chunks, by tus and by the IETF draft protocol.
 
 mod commands;
 mod cut;
@@ -20,7 +20,7 @@ use crate::harness::{Answer, Api, Ran, hay, shared_server};
 
 const MIB: usize = 1 << 20;
 
-/// A new tenant of the server that all use, and its interface by a key that may write.
+/// Creates a tenant on the shared server and returns an API client with a writable key.
 fn tenant(name: &str) -> Api {
     let server = shared_server();
     let admin = server.credentials();
@@ -38,7 +38,7 @@ async fn init(api: &Api, wanted: &Value) -> Answer {
     api.send(Method::POST, "/api/nfs/upload/init", &[], wanted.to_string()).await
 }
 
-/// Begins an upload in chunks of `chunk` bytes, and gives its id.
+/// Starts an upload with chunks of `chunk` bytes and returns its id.
 pub(crate) async fn begin(api: &Api, path: &str, (size, chunk): (usize, usize)) -> String {
     let begun =
         init(api, &json!({ "path": path, "total_size": size, "chunk_size": chunk })).await.ok().json();

@@ -1,4 +1,4 @@
-//! Users of a tenant: what they are granted they can use at once, and no longer when they or the grant are gone.
+//! Users of a tenant. A grant takes effect immediately, and ends when the grant or the user is deleted.
 
 use reqwest::Method;
 use serde_json::json;
@@ -9,7 +9,7 @@ fn admin(server: &Server, args: &[&str]) -> Ran {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-/// A new user with a key, and his interface.
+/// Creates a user and returns an API client with the user's key.
 fn user(server: &Server, tenant: &str, name: &str, role: &str) -> Api {
     admin(server, &["user", "create", tenant, name, "--role", role]).ok();
     let token = admin(server, &["key", "create", tenant, &format!("{name}-key"), "--user", name]).ok().text();
@@ -46,7 +46,7 @@ async fn users_may_do_nothing_but_what_they_are_granted() {
     let shown = run(&eve, &["permission", "list", "/plans", "--json"]).ok().json();
     assert_eq!(shown["permissions"][0]["to"], "user:ann");
 
-    // By a group in a group, made by the manager himself.
+    // Access through nested groups, which the manager creates.
     for args in [
         &["group", "create", "users-a", "staff"][..],
         &["group", "create", "users-a", "all"],
@@ -91,7 +91,7 @@ async fn users_are_managed_over_http_once_for_each_request() {
     assert_eq!(first.json()["id"], second.json()["id"]);
     make(&[]).await.refused(409, "already_exists");
 
-    // The token was in the first answer alone.
+    // A token is returned only once, so the retry cannot repeat the response.
     let key = json!({ "name": "k", "user": "ann", "access": "read" }).to_string();
     let once = [("idempotency-key", "users-2")];
     let give = async || eve.send(Method::POST, "/api/nfs/keys", &once, key.clone()).await;
@@ -110,7 +110,7 @@ async fn users_are_managed_over_http_once_for_each_request() {
     eve.send(Method::PUT, path, &[], role("king")).await.refused(400, "invalid_argument");
     eve.send(Method::PUT, path, &[], role("member")).await.ok();
     ann.get("file").await.refused(404, "not_found");
-    // A tenant's own keys, and other tenants, are none of his business.
+    // A manager cannot create tenant-level keys or manage other tenants.
     let own = json!({ "name": "own", "access": "read" }).to_string();
     eve.send(Method::POST, "/api/nfs/keys", &[], own).await.refused(403, "forbidden");
     let elsewhere = "/api/nfs/users?tenant=default";

@@ -1,4 +1,4 @@
-//! What an operator does with volumes: `hay volume create`, `seal`, `verify` and `compact`.
+//! The operator commands for volumes: `hay volume create`, `seal`, `verify` and `compact`.
 
 use std::fs;
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn volumes(server: &Server) -> Vec<Value> {
     listed["volumes"].as_array().unwrap().clone()
 }
 
-/// The numbers of those in a state.
+/// Returns the ids of the volumes in `state`.
 fn in_state(server: &Server, state: &str) -> Vec<String> {
     volumes(server)
         .iter()
@@ -25,10 +25,10 @@ fn in_state(server: &Server, state: &str) -> Vec<String> {
         .collect()
 }
 
-/// For as long as it takes: the commands themselves wait only a little.
+/// Timeout for a change to take effect. The commands themselves wait only briefly.
 const CHANGED_WITHIN: Duration = Duration::from_secs(180);
 
-/// Those that take writes, as soon as there are so many and none is still being made.
+/// Waits until at least `at_least` volumes are writable and none is being created, and returns them.
 fn open(server: &Server, at_least: usize) -> Vec<String> {
     eventually("there are volumes that take writes", CHANGED_WITHIN, || {
         let (open, coming) = (in_state(server, "writable"), in_state(server, "creating"));
@@ -40,7 +40,7 @@ fn open(server: &Server, at_least: usize) -> Vec<String> {
     })
 }
 
-/// Seals volumes.
+/// Seals volumes and waits until none of them is writable.
 fn seal(server: &Server, ids: &[String]) {
     let args: Vec<&str> =
         ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str)).collect();
@@ -60,7 +60,7 @@ fn volumes_are_made_when_somebody_asks_as_many_as_there_may_be() {
         made["volumes"].as_array().unwrap().iter().map(|volume| volume["class"].as_str().unwrap()).collect();
     assert_eq!(classes, ["small", "large"]);
     let told = run(&server, &["volume", "create", "--class", "small", "--count", "2"]).ok().text();
-    // Where that takes a while they are being made.
+    // If creation is slow, the output reports it as still in progress.
     let is_told = |line: &&str| line.contains("for small contents is ") && line.contains("made on");
     assert_eq!(told.lines().filter(is_told).count(), 2, "{told}");
     assert_eq!(open(&server, before + 4).len(), before + 4);
@@ -110,7 +110,7 @@ async fn volumes_that_are_sealed_while_files_are_stored_cost_no_write() {
     }
 }
 
-/// Changes a byte of the first needle in the volume that has most, so that others follow it; gives the volume's number.
+/// Corrupts the first needle of the fullest volume, so that other needles follow it. Returns the volume's id.
 fn rot(server: &Server) -> String {
     let files = fs::read_dir(server.dir().join("volume")).unwrap().map(|entry| entry.unwrap().path());
     let volumes = files.filter(|path| path.extension().is_some_and(|ending| ending == "vol"));
@@ -128,7 +128,7 @@ async fn volumes_that_can_not_be_trusted_are_read_only_and_say_why() {
     for n in 0..20 {
         server.api().put(&format!("trusted/{n}"), format!("content {n}")).await.ok();
     }
-    // Without a checkpoint the next start reads all of it.
+    // A kill writes no checkpoint, so the next start reads the entire volume.
     server.kill();
     let damaged = rot(&server);
     server.restart();
@@ -158,7 +158,7 @@ async fn volumes_are_verified_and_the_exit_code_says_what_was_found() {
     let others = run(&server, &["volume", "verify", "--all", "--wait"]);
     assert_eq!(others.code, Some(1));
     assert!(others.text().contains("1 damaged needle found"), "{}", others.text());
-    // Not waited for, it is only begun.
+    // Without --wait, the command only starts the verification.
     run(&server, &["volume", "verify", &damaged]).ok();
     assert_eq!(run(&server, &["volume", "verify", "4000000000"]).code, Some(3));
     assert_eq!(run(&server, &["volume", "verify"]).code, Some(2));

@@ -1,5 +1,5 @@
-//! All masters but one are gone. What is stored can be read, also by a gateway that starts only then, and who has a lease
-//! writes on; when the others come back all is as before.
+//! Operation with only one of three masters. Reads continue, even through a newly started gateway, and so do
+//! writes under an existing lease. Normal operation resumes when the masters return.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -12,7 +12,7 @@ use crate::harness::{Api, Cluster, START_WITHIN, Shape, back_within, eventually_
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
-/// Waits until `what` answers `path` with 200, or with anything else.
+/// Waits until `path` returns 200 if `good` is true, or any other status if it is false.
 async fn answers(api: &Api, path: &str, good: bool, what: &str) {
     eventually_async(what, START_WITHIN, || async {
         let answer = api.try_send(Method::GET, path, &[], "").await.map_err(|error| error.to_string())?;
@@ -29,7 +29,7 @@ async fn cluster_with_one_master_of_three_reads_go_on_and_so_do_leased_writes() 
     let mut cluster = Cluster::start(Shape::USUAL).await;
     let mut history = History::new(seed);
     let masters = cluster.names("master");
-    // A leader that is left alone keeps its title, and a follower none.
+    // Test both cases: an isolated leader still considers itself leader, while a follower has none.
     for survivor_leads in [true, false] {
         let when = format!("the master that is left led before: {survivor_leads}, seed {seed}");
         cluster.wait_whole().await;
@@ -63,7 +63,7 @@ async fn cluster_with_one_master_of_three_reads_go_on_and_so_do_leased_writes() 
         history = load.stop().await;
         history.verify(&cluster.api(1), &format!("{when}, after their return")).await;
     }
-    // Leases are granted and volumes made again.
+    // The masters grant leases and create volumes again.
     let masters = cluster.master_client();
     let known = open_volumes(&masters).await;
     known.iter().for_each(|volume| masters.avoid(*volume));

@@ -1,4 +1,4 @@
-//! What is asked of volumes reaches every server that has them.
+//! Volume maintenance commands reach every replica of the volume.
 
 use serde_json::Value;
 
@@ -35,14 +35,14 @@ async fn cluster_volumes_are_sealed_verified_and_compacted_on_every_server_that_
     let seal: Vec<&str> =
         ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str)).collect();
     admin(&cluster, &seal).ok();
-    // Who asks for it waits only a little.
+    // The seal command waits only briefly for the result.
     let id = eventually("one that holds something is sealed", START_WITHIN, || {
         let listed = admin(&cluster, &["--json", "volume", "list"]).ok().json();
         let is_used = |volume: &&Value| volume["state"] == "sealed" && volume["needles"] != 0;
         let sealed = listed["volumes"].as_array().unwrap().iter().find(is_used);
         sealed.map(|volume| volume["id"].to_string()).ok_or_else(|| listed.to_string())
     });
-    // It is sealed as soon as one of its servers has sealed it.
+    // The volume counts as sealed as soon as one of its servers has sealed it.
     let compacted = eventually("both servers compact it", START_WITHIN, || {
         let said = admin(&cluster, &["--json", "volume", "compact", &id, "--wait"]).json();
         let done = servers(&said["volumes"][0]);
@@ -50,11 +50,11 @@ async fn cluster_volumes_are_sealed_verified_and_compacted_on_every_server_that_
     });
     let done = servers(&compacted["volumes"][0]);
 
-    // One that is away keeps nobody from hearing the other.
+    // An unreachable server does not hide the other server's result.
     let holder = done[0]["address"].clone();
     let status = cluster.status();
     let node = status["nodes"].as_array().unwrap().iter().find(|node| node["address"] == holder).unwrap();
-    // Each has a rack of its own name.
+    // Each server's rack is named after its process.
     cluster.process(node["rack"].as_str().unwrap()).kill();
     let asked = admin(&cluster, &["--json", "volume", "verify", &id, "--wait"]);
     assert_eq!(asked.code, Some(6), "{}", asked.text());

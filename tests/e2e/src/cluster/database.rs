@@ -1,4 +1,5 @@
-//! Filers that share a PostgreSQL: the database dies, a filer dies, and what clients were told stays true.
+//! Filers that share a PostgreSQL database. Acknowledged operations survive the crash of the database or of a
+//! filer.
 
 use super::filers::goes_on;
 use super::members::admin;
@@ -14,7 +15,7 @@ async fn cluster_filers_on_one_database_survive_its_death_and_that_of_a_filer() 
     let seed = seed();
     let mut cluster = Cluster::start(Shape { filers: 2, on_postgres: true, ..Shape::FILERS }).await;
     cluster.wait_whole().await;
-    // Each of the filers, by itself: a gateway goes on with the one that has answered it.
+    // Exercise each filer: a gateway keeps using the filer that last answered it.
     for (n, len) in [0, 1, 65_537, (8 << 20) + 1, 20 << 20].into_iter().enumerate() {
         let pattern = Pattern::new(seed + n as u64, len);
         cluster.api(n).put(&format!("sizes/{len}"), pattern.bytes()).await.ok();
@@ -26,7 +27,7 @@ async fn cluster_filers_on_one_database_survive_its_death_and_that_of_a_filer() 
     cluster.api(1).get("sizes/1").await.refused(404, "not_found");
     let status = cluster.status();
     assert_eq!(status["filer"]["path_index_mode"], "postgres", "{status}");
-    // They learn of each other by the database, each in its own time.
+    // The filers discover each other through the database, at different times.
     eventually("both filers are in the status", START_WITHIN, || {
         let status = cluster.status();
         if status["filers"].as_array().map(Vec::len) == Some(2) { Ok(()) } else { Err(status.to_string()) }
@@ -47,7 +48,7 @@ async fn cluster_filers_on_one_database_survive_its_death_and_that_of_a_filer() 
     let answered = clients.stop(&format!("seed {seed}")).await;
     println!("{answered} operations in order");
 
-    // What removed files have left goes, whichever filer took the command.
+    // The deleted files' references are released, whichever filer handled the command.
     for path in ["sizes", "load"] {
         admin(&cluster, &["rm", "-r", "--yes", &format!("/{path}")]).ok();
     }

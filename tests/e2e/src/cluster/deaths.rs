@@ -1,4 +1,5 @@
-//! What dies takes nothing along that was acknowledged, and while enough of the others live no client sees it.
+//! Process failures lose no acknowledged write, and clients see no errors while enough other processes
+//! survive.
 
 use std::time::Duration;
 
@@ -13,31 +14,32 @@ use crate::harness::{
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
-/// What happens to a process in the middle of a load.
+/// The fault applied to a process under load.
 #[derive(Debug, Clone, Copy)]
 enum Harm {
     Killed,
     Paused,
     CutOff,
-    /// From the masters only: gateways and the other volume servers still reach it.
+    /// Partitioned from the masters only; gateways and the other volume servers still reach it.
     CutOffFromMasters,
-    /// It hears everything, and nobody hears it.
+    /// Its replies are dropped, but it still receives requests.
     Mute,
-    /// Its bytes come by drops.
+    /// Its links have very low bandwidth.
     Slow,
-    /// Everything comes later.
+    /// Its links have high latency.
     Late,
 }
 
-/// Waits until `load` has had `more` further writes acknowledged, each soon after the one before it.
+/// Waits for `more` further writes of `load` to be acknowledged, with a time limit for each.
 pub(super) async fn goes_on(load: &Load, more: u64, what: &str) {
     grows(what, back_within(), more, || load.acknowledged()).await;
 }
 
-/// Writes while the masters seal the volumes of a server that only they can't reach: gateways still have these leased, and it still takes what
-/// they send, until the other replicas refuse it.
+/// Writes while the masters seal the volumes of a server that only they cannot reach. Gateways still hold
+/// leases on these volumes, and the server accepts their appends until the other replicas reject them.
 async fn written_while_sealed(cluster: &Cluster, history: History, seed: u64, when: &str) -> History {
-    // Nobody writes until then: that would be gigabytes, and what is replaced takes room for an hour.
+    // Do not write during the wait: it would amount to gigabytes, and overwritten data occupies space for an
+    // hour.
     eventually("the masters give it up", START_WITHIN, || lacking_a_server(cluster));
     let load = Load::start_on(&cluster.apis(), Errors::Never, history, seed);
     sealed_without_a_server(cluster);
@@ -45,7 +47,7 @@ async fn written_while_sealed(cluster: &Cluster, history: History, seed: u64, wh
     load.stop().await
 }
 
-/// One of `role` is harmed in each round, comes back, and is followed by another.
+/// In each round, applies the fault to one process of `role` and then lets it recover.
 async fn harmed(role: &str, harm: Harm, rounds: u64) {
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
@@ -75,7 +77,7 @@ async fn harmed(role: &str, harm: Harm, rounds: u64) {
             history = written_while_sealed(&cluster, history, random.random(), &when).await;
             cluster.cut_off(&victim, "", Link::CUT);
         }
-        // What was acknowledged is there without the victim, by every gateway.
+        // All acknowledged writes are readable without the victim. The rounds alternate between gateways.
         let seen = history.verify(&cluster.api(round as usize), &when).await;
         println!("{when}: {victim}, {:.2} s for 60 writes; {seen}", times[times.len() - 1].as_secs_f64());
         match harm {
@@ -115,7 +117,7 @@ async fn cluster_a_volume_server_that_is_cut_off_is_noticed_by_no_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_volume_server_without_masters_loses_nothing() {
     let _turn = cluster_turn().await;
-    // Each takes as long as the masters wait before they give a server up.
+    // Each round lasts as long as the masters' heartbeat timeout.
     harmed("volume-server", Harm::CutOffFromMasters, amount("HAY_ROUNDS", 2, 100)).await;
 }
 

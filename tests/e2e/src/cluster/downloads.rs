@@ -1,4 +1,4 @@
-//! Downloads while the servers that they read from die.
+//! Downloads while the volume servers that serve them are killed.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -10,7 +10,7 @@ use crate::harness::{
     Api, Cluster, Metrics, Pattern, Shape, amount, cluster_turn, hay_binary, pattern_stream, seed,
 };
 
-/// Bytes that each volume server has read.
+/// Returns the number of bytes that each volume server has read.
 async fn read(cluster: &mut Cluster) -> BTreeMap<String, u64> {
     let mut read = BTreeMap::new();
     for name in cluster.names("volume-server") {
@@ -37,7 +37,7 @@ async fn cluster_a_download_outlives_the_servers_that_serve_it() {
         if at < file.len / 3 * (dead.len() as u64 + 1) || dead.len() == 2 {
             continue;
         }
-        // Either has a replica of each chunk, so one of them has to live.
+        // Each of the two servers has a replica of every chunk, so one of them must be running.
         if let Some(before) = dead.last() {
             cluster.start_one(before);
             cluster.wait_up(before).await;

@@ -1,4 +1,5 @@
-//! Three filers: whichever leads dies, stops, or is replaced in the middle of a load, and what clients were told stays true.
+//! A group of three filers. The leader is killed, paused or replaced under load, and the clients' history
+//! must stay linearizable.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -39,11 +40,11 @@ pub(super) async fn goes_on(clients: &Clients, more: u64, what: &str) {
 enum Harm {
     /// SIGKILL.
     Killed,
-    /// SIGSTOP, and SIGCONT when another leads.
+    /// SIGSTOP, then SIGCONT once another filer is leader.
     Paused,
 }
 
-/// The leading filer is harmed in each round of a load of small changes and looks.
+/// Applies the fault to the filer leader in each round, under a load of small writes and reads.
 async fn harmed(harm: Harm, rounds: u64) {
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
@@ -60,9 +61,9 @@ async fn harmed(harm: Harm, rounds: u64) {
             Harm::Killed => cluster.process(&victim).kill(),
             Harm::Paused => cluster.process(&victim).pause(),
         }
-        // It is asked for after the harm, so nothing that was under way can answer it.
+        // The probe starts after the fault, so no request already in flight can satisfy it.
         let (api, path) = (cluster.api(1), format!("probe-{round}"));
-        // A gateway gives a write up before the time is over.
+        // Retry, because a gateway gives up on a write before this time limit.
         eventually_async(&format!("{when}: a write without {victim}"), back_within(), || async {
             let answer = api.try_put(&path, "x").await.map_err(|error| error.to_string())?;
             if answer.is_success() { Ok(()) } else { Err(format!("{}: {}", answer.status, answer.text())) }
@@ -71,7 +72,7 @@ async fn harmed(harm: Harm, rounds: u64) {
         times.push(watch.elapsed());
         goes_on(&clients, 50, &format!("{when}: changes go on without {victim}")).await;
         if harm == Harm::Paused {
-            // It believes that it leads until somebody tells it otherwise, and has calls of before.
+            // It resumes with old calls pending, and considers itself leader until it hears from a peer.
             cluster.process(&victim).resume();
             goes_on(&clients, 50, &format!("{when}: changes go on with {victim}")).await;
         }
@@ -112,7 +113,7 @@ async fn cluster_filers_a_wiped_one_gets_a_snapshot_and_takes_the_place_of_the_o
     for name in cluster.names("filer") {
         let token = eventually("each filer writes the token", START_WITHIN, || cluster.token_of(&name));
         assert_eq!(token, cluster.token_of("filer-1").unwrap(), "{name}");
-        // So that a new one can't have all from the log.
+        // Snapshot often, so that a new member cannot catch up from the log alone.
         cluster.process(&name).give(&["--snapshot-every", "100"]);
         cluster.process(&name).stop();
         cluster.start_one(&name);
@@ -123,7 +124,7 @@ async fn cluster_filers_a_wiped_one_gets_a_snapshot_and_takes_the_place_of_the_o
     let before = filers(&cluster);
     assert!(before.iter().all(|member| member["voter"] == true), "{before:?}");
 
-    // One that follows, so that the leader's own removal comes last.
+    // Pick a follower; the leader's removal is tested last.
     let leading = leader(&cluster);
     let victim = cluster.names("filer").into_iter().find(|name| *name != leading).unwrap();
     cluster.process(&victim).kill();
@@ -152,7 +153,7 @@ async fn cluster_filers_a_wiped_one_gets_a_snapshot_and_takes_the_place_of_the_o
     admin(&cluster, &["cluster", "remove-filer", &id(old), "--yes"]).ok();
     eventually("it writes the token again", START_WITHIN, || cluster.token_of(&victim));
 
-    // The leader itself goes, and the new one is needed for a majority.
+    // Remove the leader, after which the quorum needs the new member.
     let leads = filers(&cluster).into_iter().find(|member| member["leader"] == true).expect("somebody leads");
     eventually("the leader is removed", START_WITHIN, || {
         let removed = admin(&cluster, &["cluster", "remove-filer", &id(&leads), "--yes"]);

@@ -1,4 +1,4 @@
-//! The main job through a cluster: real files in and out by `hay`, while every process is restarted in its turn.
+//! Uploads and downloads real files with `hay` during a rolling restart of all cluster processes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::harness::{
 
 type Environment = [(&'static str, String); 2];
 
-/// The files in and out again, under a name of their own.
+/// Uploads the files under a new directory, downloads them and compares.
 fn cycle(holder: &Path, number: usize, environment: &Environment) {
     let env: Vec<(&str, &str)> = environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let place = |name: &str| holder.join(name).to_str().unwrap().to_owned();
@@ -55,7 +55,7 @@ async fn cluster_real_files_come_back_while_every_process_is_restarted() {
             (holder.path().to_owned(), cluster.environment(), restarted.clone());
         move || {
             let mut number = 0;
-            // At least one whole cycle, and one that was under way when the last process was restarted.
+            // Run at least one full cycle, and finish the one in progress at the last restart.
             while number == 0 || !restarted.load(Ordering::SeqCst) {
                 number += 1;
                 cycle(&holder, number, &environment);
@@ -71,7 +71,7 @@ async fn cluster_real_files_come_back_while_every_process_is_restarted() {
         cluster.wait_up(&name).await;
         cluster.wait_ready().await;
         println!("{name}: down and up in {:.1} s", watch.seconds());
-        // So that each falls on another part of the load.
+        // Make each restart hit a different phase of the load.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert!(!cycles.is_finished(), "the load ended before the restarts");
     }

@@ -1,4 +1,4 @@
-//! One disk of several that is full refuses nobody.
+//! One full disk among several causes no client errors.
 
 use super::deaths::goes_on;
 use crate::full_disk::small_disk::SmallDisk;
@@ -9,7 +9,7 @@ use crate::kill::load::{Errors, Load};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_full_volume_server_is_noticed_by_no_client() {
     let _turn = heavy().await;
-    // One copy each: nobody but the client goes around the full server.
+    // With one replica, only the client can route around the full server.
     for replicas in [1, 2] {
         let disk = SmallDisk::new(4 << 30, 64 << 20);
         let shape = Shape { replicas, ..Shape::USUAL };

@@ -1,4 +1,4 @@
-//! Garbage on several servers, one of which is away.
+//! Garbage collection on several servers while one of them is down.
 
 use serde_json::Value;
 
@@ -7,13 +7,14 @@ use crate::garbage::all_collected;
 use crate::harness::{Cluster, Pattern, START_WITHIN, Shape, cluster_turn, eventually, seed};
 
 const AWAY: &str = "volume-server-2";
-/// What was tried again, since a server was slow, may stand in two volumes, and nobody removes it for days. Far fewer than the 50 that are removed.
+/// Allowance for orphans: a write retried because of a slow server may leave a second needle, which stays for
+/// days. Far fewer than the 50 deleted files.
 const TRIED_AGAIN_MAX: u64 = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_garbage_waits_for_a_server_that_was_killed_and_goes_when_it_is_back() {
     let _turn = cluster_turn().await;
-    // Each volume is on all three servers: whichever take the files, one of them is away.
+    // Every volume is on all three servers, so the killed server has a replica of every file.
     let mut cluster = Cluster::start(Shape { masters: 1, gateways: 1, replicas: 3, ..Shape::USUAL }).await;
     let seed = seed();
     let file = |n: u64| (format!("garbage/{n}"), Pattern::new(seed + n, 900 + n * 7_000));
@@ -47,7 +48,7 @@ async fn cluster_garbage_waits_for_a_server_that_was_killed_and_goes_when_it_is_
         (Some(10), Some(50)),
         "{filer}"
     );
-    // None kept what the others deleted.
+    // No replica kept a needle that the others deleted.
     eventually("all servers report the needles that are left, and no others", START_WITHIN, || {
         let listed = admin(&cluster, &["--json", "volume", "list"]).ok().json();
         let volumes = listed["volumes"].as_array().unwrap();

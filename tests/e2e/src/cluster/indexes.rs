@@ -1,4 +1,4 @@
-//! What a running volume server takes for its needles is what `hay bench store` says.
+//! A running volume server's memory and disk use per needle match the figures of `hay bench store`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,14 +15,16 @@ use crate::harness::{
 };
 
 const SERVER: &str = "volume-server-1";
-/// Needles of one call.
+/// Needles per call.
 const BATCH: u64 = 256;
-/// As in the benchmark: up to so many bytes, with every padding.
+/// Maximum needle size, as in the benchmark. The sizes cover every amount of padding.
 const SIZE: u64 = 40;
-/// What the process takes or gives back meanwhile whatever the number of needles: buffers of connections, threads. Some 4 MB were seen.
+/// Allowance for memory that is independent of the number of needles, such as connection buffers and threads.
+/// It is typically about 4 MB.
 const BESIDES_BYTES: f64 = 6e6;
 
-/// Stores the needles of so many batches, as a gateway would. Gives the bytes of their data; their volumes come into `used`.
+/// Appends these batches of needles as a gateway would. Returns their total data size, and adds their volumes
+/// to `used`.
 async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTreeSet<String>) -> u64 {
     let (masters, peers, data) =
         (cluster.master_client(), cluster.peers(), Bytes::from(vec![7; SIZE as usize]));
@@ -50,7 +52,7 @@ async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTree
     stored.iter().map(|(_, bytes)| bytes).sum()
 }
 
-/// Bytes of the files of volumes that are sealed.
+/// The total size of the files of the `sealed` volumes.
 fn bytes_of(dir: &Path, sealed: &BTreeSet<String>) -> u64 {
     let files = std::fs::read_dir(dir).unwrap().flatten();
     let is_theirs = |name: &str| sealed.iter().any(|id| name.starts_with(&format!("{id:0>8}.")));
@@ -58,7 +60,8 @@ fn bytes_of(dir: &Path, sealed: &BTreeSet<String>) -> u64 {
     theirs.filter_map(|file| file.metadata().ok()).map(|about| about.len()).sum()
 }
 
-/// Waits until `found` is within a tenth of what was `promised`, and `besides`; memory is given back a while after the answer.
+/// Waits until `found` is within 10% plus `besides` of `promised`. The server frees memory some time after it
+/// replies.
 async fn comes_to(what: &str, promised: f64, besides: f64, found: impl AsyncFn() -> f64) {
     let wanted = format!("{what} is {promised:.2}");
     let found = eventually_async(&wanted, START_WITHIN, || async {
@@ -71,7 +74,7 @@ async fn comes_to(what: &str, promised: f64, besides: f64, found: impl AsyncFn()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_benchmark_says() {
     let _turn = heavy().await;
-    // No more than one volume of the usual size holds: none is to be sealed on the way.
+    // Few enough to fit in one volume of the default size, so that none is sealed early.
     let batches = amount("HAY_NEEDLES", 4_000_000, 8_000_000) / BATCH;
     let (needles, holder) = ((batches * BATCH) as f64, tempfile::tempdir().unwrap());
     let (dir, count, size) = (holder.path().join("bench"), needles.to_string(), SIZE.to_string());
@@ -83,7 +86,7 @@ async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_
 
     let mut cluster = Cluster::start(Shape { filers: 1, gateways: 1, ..Shape::FILERS }).await;
     cluster.wait_whole().await;
-    // What the first calls take is no needle's.
+    // Warm up first, since the first calls allocate memory that is unrelated to needles.
     const FIRST: u64 = 40;
     let mut used = BTreeSet::new();
     let mut data_bytes = fill(&cluster, 0..FIRST, &mut used).await;

@@ -1,4 +1,4 @@
-//! The leading master dies: another grants leases and makes volumes soon, and no client sees it.
+//! Master failover: a new leader soon grants leases and creates volumes, and clients see no errors.
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ use crate::harness::{
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
-/// Each round leaves volumes behind that nobody may write to for a while, and there is a bound to these.
+/// Rounds before a fresh cluster is started. Each round leaves volumes that are temporarily avoided, and
+/// their number is limited.
 const ROUNDS_OF_A_CLUSTER: u64 = 3;
 
-/// The volumes that take writes, once `masters` lease some.
+/// Waits for a first lease, then returns the writable volumes.
 pub(super) async fn open_volumes(masters: &MasterClient) -> Vec<VolumeId> {
     eventually_async("a first lease", START_WITHIN, || async {
         masters.writable(SizeClass::Small).await.map(drop).map_err(|failure| failure.message)
@@ -28,7 +29,7 @@ pub(super) async fn open_volumes(masters: &MasterClient) -> Vec<VolumeId> {
     page.volumes.iter().filter(|info| info.state == VolumeState::Writable).map(|info| info.id).collect()
 }
 
-/// Waits for volumes of both classes that were not there before; `known` can't be written to.
+/// Waits for a new volume of each size class, treating the `known` ones as unwritable.
 pub(super) async fn new_volumes(masters: &MasterClient, known: &[VolumeId]) {
     for class in [SizeClass::Small, SizeClass::Large] {
         loop {

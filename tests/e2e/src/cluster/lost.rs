@@ -1,4 +1,4 @@
-//! All filers lose what they had, and masters and volume servers go on.
+//! Recovery after all filers lose their data while the masters and volume servers survive.
 
 use serde_json::Value;
 
@@ -26,14 +26,14 @@ async fn cluster_filers_that_are_all_lost_come_back_from_the_volumes() {
     });
     cluster.process("filer-1").kill();
     cluster.wipe("filer-1");
-    // One of two copies has to do.
+    // One of the two replicas must be enough.
     cluster.process("volume-server-2").kill();
 
     let (key, found) = (cluster.directory("cluster.key"), cluster.directory("found"));
     let (key, found) = (key.to_str().unwrap().to_owned(), found.to_str().unwrap().to_owned());
     let masters = cluster.masters().join(",");
     let dir = cluster.directory("filer-1");
-    // It does not begin anew: all files would be gone, and nothing would say so.
+    // The filer refuses to start empty, which would silently lose all files.
     let listen = free_address().to_string();
     let anew = ["filer", "--dir", dir.to_str().unwrap(), "--listen", &listen];
     let anew = [&anew[..], &["--masters", &masters, "--cluster-key", &key]].concat();

@@ -1,4 +1,4 @@
-//! Masters come and go by command.
+//! Adding and removing masters with operator commands.
 
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ fn members(cluster: &Cluster) -> Vec<Value> {
     shown["masters"].as_array().unwrap().clone()
 }
 
-/// The name of the master that leads.
+/// Returns the process name of the master leader.
 pub fn leader(cluster: &Cluster) -> String {
     let address = eventually("somebody leads", START_WITHIN, || {
         let now = members(cluster);
@@ -25,7 +25,7 @@ pub fn leader(cluster: &Cluster) -> String {
     cluster.master_at(&address)
 }
 
-/// Whether a member is not among those that there are now. What was said to its removal may be lost with it.
+/// Whether `member` is absent from the current members. The reply to its removal may have been lost with it.
 pub fn is_removed(now: &[Value], member: &Value) -> bool {
     !now.is_empty() && now.iter().all(|other| other["id"] != member["id"])
 }
@@ -43,7 +43,7 @@ async fn cluster_a_wiped_master_comes_back_as_a_new_one_and_takes_the_place_of_t
     assert!(before.iter().all(|member| member["voter"] == true), "{before:?}");
     assert_eq!(before.iter().filter(|member| member["leader"] == true).count(), 1);
 
-    // Whoever it is: a leader among them one time in three.
+    // This master is the leader in about one run of three.
     cluster.process("master-2").kill();
     cluster.wipe("master-2");
     cluster.start_one("master-2");
@@ -74,7 +74,7 @@ async fn cluster_a_wiped_master_comes_back_as_a_new_one_and_takes_the_place_of_t
     assert_eq!(now.len(), 3, "{now:?}");
     assert!(now.iter().all(|member| member["voter"] == true && id(member) != id(old)), "{now:?}");
 
-    // The new one counts: with another one gone it is needed.
+    // The new master votes: with another one down, the quorum needs it.
     cluster.process("master-1").kill();
     let pattern = Pattern::new(5, 100_000);
     cluster.wait_ready().await;
@@ -82,7 +82,7 @@ async fn cluster_a_wiped_master_comes_back_as_a_new_one_and_takes_the_place_of_t
     assert!(pattern.is(&cluster.api(1).get("with/two/masters").await.ok().body));
     cluster.start_one("master-1");
 
-    // The leader itself can be removed, and the others go on.
+    // The leader itself can be removed, and the others continue.
     cluster.wait_ready().await;
     let leader = eventually("somebody leads", START_WITHIN, || {
         members(&cluster).into_iter().find(|member| member["leader"] == true).ok_or("nobody".to_owned())

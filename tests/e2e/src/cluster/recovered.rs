@@ -1,4 +1,4 @@
-//! Groups that lost their majority for good, or all they had.
+//! Recovery of Raft groups that permanently lost their quorum or all their data.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Pattern, START_WITHIN, Shape, cluster_turn, eventu
 async fn store(cluster: &Cluster, name: &str, seed: u64) -> Vec<(String, Pattern)> {
     let mut files = Vec::new();
     for n in 0..24u64 {
-        // Most go to volumes at once, some by way of the metadata, and two have several chunks.
+        // Most files go directly to volumes, some are staged, and two have several chunks.
         let len = if n % 12 == 0 { (9 << 20) + n } else { 1 + n * 9_973 };
         let (path, pattern) = (format!("{name}/{n}"), Pattern::new(seed + n, len));
         cluster.api(n as usize).put(&path, pattern.bytes()).await.ok();
@@ -35,7 +35,7 @@ fn ids(volumes: &[Value]) -> BTreeSet<u64> {
     volumes.iter().map(|volume| volume["id"].as_u64().unwrap()).collect()
 }
 
-/// Gateways remember where volumes are. These have forgotten it.
+/// Restarts the gateways to clear their caches of volume locations.
 async fn forget_places(cluster: &mut Cluster) {
     for name in cluster.names("gateway") {
         cluster.process(&name).stop();
@@ -57,7 +57,7 @@ async fn cluster_masters_that_are_all_lost_are_followed_by_new_ones_that_take_ov
     cluster.start_all();
     cluster.wait_whole().await;
 
-    // What holds something; empty volumes are none that anybody misses.
+    // Only non-empty volumes matter; empty ones need not be adopted.
     let held: BTreeSet<u64> =
         old.iter().filter(|v| v["needles"].as_u64() > Some(0)).map(|v| v["id"].as_u64().unwrap()).collect();
     let given = ids(&volumes(&cluster));
@@ -66,7 +66,7 @@ async fn cluster_masters_that_are_all_lost_are_followed_by_new_ones_that_take_ov
         let warnings = cluster.status()["warnings"].to_string();
         if warnings.contains("hay cluster adopt-volumes") { Ok(()) } else { Err(warnings) }
     });
-    // They write to volumes of their own meanwhile.
+    // Meanwhile, writes go to the new masters' own volumes.
     let between = store(&cluster, "between", seed + 100).await;
 
     let shown = admin(&cluster, &["--json", "cluster", "adopt-volumes", "--dry-run"]).ok().json();
@@ -92,7 +92,7 @@ async fn cluster_masters_that_are_all_lost_are_followed_by_new_ones_that_take_ov
         let warnings = cluster.status()["warnings"].to_string();
         if warnings.contains("adopt-volumes") { Err(warnings) } else { Ok(()) }
     });
-    // Each copy counts: one server may go.
+    // Both replicas were adopted, so one server may fail.
     cluster.process("volume-server-1").kill();
     all_come_back(&cluster, &files, "with one volume server less").await;
 }
@@ -104,7 +104,8 @@ async fn cluster_two_volumes_of_one_number_are_merged_and_lose_nothing() {
     let shape =
         Shape { masters: 1, volume_servers: 2, filers: 1, gateways: 1, replicas: 1, on_postgres: false };
     let mut cluster = Cluster::start(shape).await;
-    // Twice there are new masters, and each time they hear of another server alone, which has nothing.
+    // Start new masters twice, each time with a different single empty server, so that volume ids are
+    // assigned twice.
     let mut files = Vec::new();
     for (server, name) in [("volume-server-1", "first"), ("volume-server-2", "second")] {
         for gone in ["master-1", "volume-server-1", "volume-server-2"] {
@@ -138,13 +139,13 @@ async fn cluster_two_volumes_of_one_number_are_merged_and_lose_nothing() {
         if shown["left"] == 0 && shown["volumes"] == open.len() { Ok(()) } else { Err(shown.to_string()) }
     });
     merge("--yes");
-    // Volumes whose numbers were given once are entered as ever.
+    // Volumes with unique ids are adopted normally.
     admin(&cluster, &["cluster", "adopt-volumes", "--yes"]).ok();
     forget_places(&mut cluster).await;
     all_come_back(&cluster, &files, "after two volumes became one").await;
 }
 
-/// The only master loses its disk, and so do some volume servers. None of them runs afterwards.
+/// Kills the only master and all volume servers, and wipes the disks of the master and of `servers`.
 fn all_are_lost(cluster: &mut Cluster, servers: &[&str]) {
     for name in [cluster.names("master"), cluster.names("volume-server")].concat() {
         if cluster.process(&name).is_running() {
@@ -156,7 +157,7 @@ fn all_are_lost(cluster: &mut Cluster, servers: &[&str]) {
     }
 }
 
-/// Of each volume that holds something: its number, and whether at least two servers that are there have a copy of it.
+/// Returns the id of each non-empty volume, and whether at least two live servers have a complete replica.
 fn copied(cluster: &Cluster) -> Vec<(u64, bool)> {
     let held = volumes(cluster).into_iter().filter(|volume| volume["needles"].as_u64() > Some(0));
     let is_copy = |member: &&Value| {
@@ -173,7 +174,8 @@ async fn cluster_a_repair_drops_nothing_of_two_volumes_that_had_one_number() {
     let shape =
         Shape { masters: 1, volume_servers: 3, filers: 1, gateways: 1, replicas: 2, on_postgres: false };
     let mut cluster = Cluster::start(shape).await;
-    // Twice new masters hear of two empty servers alone. Then the first of the one pair and the second of the other are left.
+    // Start new masters twice, each time with only two empty servers. Then keep the first server of one pair
+    // and the second of the other.
     let mut files = Vec::new();
     for (servers, name) in [
         (["volume-server-1", "volume-server-2"], "first"),
@@ -191,7 +193,7 @@ async fn cluster_a_repair_drops_nothing_of_two_volumes_that_had_one_number() {
     let shown = admin(&cluster, &["--json", "cluster", "adopt-volumes", "--yes"]).ok().json();
     assert_eq!((&shown["left"], shown["volumes"].as_u64() > Some(0)), (&0.into(), true), "{shown}");
 
-    // What it has is nowhere else, and a repair wants two copies of everything.
+    // This server's data exists nowhere else, and the repair will try to restore two replicas without it.
     cluster.process("volume-server-3").kill();
     eventually("there are two copies again of what is left", START_WITHIN * 2, || {
         let now = copied(&cluster);
@@ -246,7 +248,7 @@ async fn cluster_one_master_and_one_filer_that_are_left_of_three_go_on_alone() {
     for name in left {
         cluster.process(name).kill();
         let dir = directory(&cluster, name);
-        // Before each port of a cluster under test stands a proxy, which answers whoever is dead behind it.
+        // Each port of a test cluster has a proxy, which accepts connections even if its process is dead.
         hay(&["cluster", "go-on-alone", "--dir", &dir, "--yes"], &[])
             .fails_naming(&["--although-others-answer"]);
         let go = ["cluster", "go-on-alone", "--dir", &dir, "--although-others-answer"];
@@ -260,7 +262,7 @@ async fn cluster_one_master_and_one_filer_that_are_left_of_three_go_on_alone() {
         cluster.start_one(name);
     }
     cluster.wait_whole().await;
-    // The lost masters may have known more; most often there is nothing to do.
+    // The lost masters may have known more volumes. Usually there is nothing to adopt.
     admin(&cluster, &["cluster", "adopt-volumes", "--yes"]).ok();
     all_come_back(&cluster, &files, "with one master and one filer").await;
     let alone = store(&cluster, "alone", seed + 100).await;
@@ -271,14 +273,14 @@ async fn cluster_one_master_and_one_filer_that_are_left_of_three_go_on_alone() {
         eventually(&format!("three {group} have a vote"), START_WITHIN * 2, || {
             let now = members(&cluster, group);
             for new in now.iter().filter(|member| member["voter"] == false) {
-                // Refused as long as it has not caught up.
+                // This fails until the new member has caught up.
                 admin(&cluster, &["cluster", add, new["id"].as_str().unwrap()]);
             }
             let voters = now.iter().filter(|member| member["voter"] == true).count();
             if voters == 3 { Ok(()) } else { Err(format!("{now:?}")) }
         });
     }
-    // Those that came have it all.
+    // The new members have the complete state.
     left.iter().for_each(|name| cluster.process(name).kill());
     forget_places(&mut cluster).await;
     all_come_back(&cluster, &files, "without the one that was left").await;

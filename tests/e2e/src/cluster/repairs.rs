@@ -1,4 +1,4 @@
-//! Volumes brought back to their number of copies.
+//! Repair of under-replicated volumes.
 
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ fn members(volume: &Value) -> &[Value] {
     volume["members"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A replica that can be read from, and lacks nothing.
+/// Whether a replica is live and complete.
 fn is_whole(member: &Value) -> bool {
     member["alive"] == true && ["filling", "completing", "incomplete"].iter().all(|no| member[no] == false)
 }
@@ -23,13 +23,13 @@ fn has_a_dead_member(volume: &Value) -> bool {
     members(volume).iter().any(|member| member["alive"] == false)
 }
 
-/// The volumes of a server that the masters have given up.
+/// Returns the volumes with a member that the masters consider dead.
 pub(super) fn lacking_a_server(cluster: &Cluster) -> Result<Vec<Value>, String> {
     let lacking: Vec<Value> = volumes(cluster).into_iter().filter(has_a_dead_member).collect();
     if lacking.is_empty() { Err("nobody is called dead yet".to_owned()) } else { Ok(lacking) }
 }
 
-/// The same, as soon as they are sealed.
+/// Waits until the volumes with a dead member are sealed, and returns them.
 pub(super) fn sealed_without_a_server(cluster: &Cluster) -> Vec<Value> {
     eventually("its volumes are sealed", START_WITHIN, || {
         let lacking = lacking_a_server(cluster)?;
@@ -40,7 +40,7 @@ pub(super) fn sealed_without_a_server(cluster: &Cluster) -> Vec<Value> {
     })
 }
 
-/// The id of the only volume server that is not heard.
+/// Returns the id of the only dead volume server.
 fn dead_server(cluster: &Cluster) -> String {
     let status = admin(cluster, &["--json", "cluster", "status"]).ok().json();
     let dead: Vec<&Value> =
@@ -93,7 +93,7 @@ async fn cluster_volumes_of_a_server_that_is_lost_for_good_are_repaired_to_their
         if lacking.is_empty() {
             return Ok(());
         }
-        // Asked again it says what runs.
+        // Repeating the command reports the repairs in progress.
         let said = admin(&cluster, &["volume", "repair", "--all", "--yes"]);
         Err(format!("{lacking:?}\n{}{}", said.text(), said.stderr))
     });
@@ -103,7 +103,7 @@ async fn cluster_volumes_of_a_server_that_is_lost_for_good_are_repaired_to_their
         admin(&cluster, &["--json", "cluster", "status"]).ok().json()["nodes"].as_array().unwrap().len(),
         2
     );
-    // What is left then is one server: every needle that stood on the first and the second was copied there.
+    // This leaves one server, which must have received every needle that was on the other two.
     cluster.process("volume-server-2").kill();
     all_come_back(&cluster, &files, "with one server left").await;
 }

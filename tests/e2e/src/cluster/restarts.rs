@@ -1,4 +1,4 @@
-//! Every process is restarted in its turn, in order, while clients write and read.
+//! A graceful rolling restart while clients write and read.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -15,8 +15,8 @@ async fn cluster_a_rolling_restart_fails_no_request() {
     let mut cluster = Cluster::start(Shape::USUAL).await;
     let mut history = History::new(seed);
     for round in 0..amount("HAY_ROUNDS", 1, 5) {
-        // Gateways stay: what a client does when the one that it talks to goes away is its own affair, and is shown by
-        // `hay`, which knows several.
+        // Gateways are not restarted. Failing over between gateways is the client's job, and is tested with
+        // `hay`, which accepts several.
         let load = Load::start_on(&cluster.apis(), Errors::Never, history, random.random());
         for role in ["master", "volume-server", "filer"] {
             for name in cluster.names(role) {

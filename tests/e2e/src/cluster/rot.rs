@@ -1,4 +1,4 @@
-//! Bits that rot on the disk of one server.
+//! Scrubbing and repair of bit rot on one server's disk.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,24 +11,25 @@ use super::members::admin;
 use crate::harness::{Api, Cluster, Metrics, Pattern, START_WITHIN, Shape, eventually, heavy, seed};
 
 const ROTTEN: &str = "volume-server-1";
-/// A chunk each. They are spread over at most four volumes (two for each server), so that the last ones stand behind [`FAR`] in each, and
-/// a pass through one is written down long before it ends.
+/// Number of single-chunk files. They spread over at most four volumes (two per server), so the last ones lie
+/// past [`FAR`] in each, and a scrub saves its progress long before it ends.
 const FILES: u64 = 64;
 const FILE_BYTES: u64 = 8 << 20;
-/// Behind the first place where a pass is written down.
+/// An offset past the first point at which a scrub saves its progress.
 const FAR: u64 = 96 << 20;
 
-/// The files of a volume server with this ending.
+/// Returns a volume server's files with this extension.
 fn files(dir: &Path, ending: &str) -> Vec<PathBuf> {
     let all = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     all.filter(|path| path.extension().is_some_and(|e| e == ending)).collect()
 }
 
-/// Where a stored file's data begin in a volume. They stand there as they are: nothing compresses them.
+/// Finds the volume file and offset of a stored file's data, which is incompressible and thus stored
+/// verbatim.
 fn find(dir: &Path, pattern: &Pattern) -> Option<(PathBuf, u64)> {
     let front = &pattern.bytes()[..64];
     files(dir, "vol").into_iter().find_map(|path| {
-        // Its successor may take its place just now.
+        // A compaction may be replacing the file right now.
         let bytes = std::fs::read(&path).ok()?;
         let words = (0u64..).zip(bytes.chunks_exact(4)).filter(|(_, word)| **word == front[..4]);
         let found = words.map(|(n, _)| n * 4).find(|at| bytes[*at as usize..].starts_with(front))?;
@@ -44,7 +45,7 @@ fn rot(path: &Path, at: u64, pattern: &Pattern) {
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
 }
 
-/// Whether all of a stored file's data are there unharmed.
+/// Whether all of a stored file's data is intact on disk.
 fn is_whole(dir: &Path, pattern: &Pattern) -> bool {
     find(dir, pattern).is_some_and(|(path, at)| {
         let mut found = vec![0; pattern.len as usize];
@@ -53,7 +54,7 @@ fn is_whole(dir: &Path, pattern: &Pattern) -> bool {
     })
 }
 
-/// How far the pass is that is under way, as it is written down (docs/formats/volume.md).
+/// Returns the saved position of the scrub in progress (see docs/formats/volume.md).
 fn noted(dir: &Path) -> Result<u64, String> {
     let at =
         |path: PathBuf| Some(u64::from_le_bytes(std::fs::read(path).ok()?.get(32..40)?.try_into().ok()?));
@@ -61,7 +62,7 @@ fn noted(dir: &Path) -> Result<u64, String> {
     under_way.ok_or_else(|| "nothing is written down of a pass".to_owned())
 }
 
-/// Needles that the masters know to be damaged.
+/// The number of corrupt needles known to the masters.
 fn damaged(cluster: &Cluster) -> u64 {
     let shown = admin(cluster, &["--json", "volume", "list"]).ok().json();
     let volumes = shown["volumes"].as_array().cloned().unwrap_or_default();
@@ -82,7 +83,7 @@ async fn cluster_rotten_bits_are_found_after_a_kill_in_the_middle_and_mended_fro
         stored.push((path, pattern));
     }
     let dir = cluster.directory(ROTTEN).join("volume");
-    // With a checkpoint of everything the next start reads none of it.
+    // A graceful stop writes a full checkpoint, so the next start reads no needles.
     assert!(cluster.process(ROTTEN).stop().success());
     let mut rotten = Vec::new();
     for (_, pattern) in &stored[FILES as usize - 6..] {
@@ -98,7 +99,7 @@ async fn cluster_rotten_bits_are_found_after_a_kill_in_the_middle_and_mended_fro
     let reached = eventually("it is killed in the middle of a volume", START_WITHIN, || {
         noted(&dir)?;
         cluster.process(ROTTEN).kill();
-        // The pass may have ended just before; then the next one will do.
+        // If the scrub finished just before the kill, restart and catch the next one.
         noted(&dir).inspect_err(|_| cluster.start_one(ROTTEN))
     });
     let reached = reached.to_string();
@@ -122,7 +123,7 @@ async fn cluster_rotten_bits_are_found_after_a_kill_in_the_middle_and_mended_fro
     for counter in ["scrubs", "scrubbed_bytes", "compactions", "compaction_bytes"] {
         assert!(Metrics::parse(&told).sum(&format!("hay_volume_{counter}_total")) > 0.0, "{counter}: {told}");
     }
-    // Everything is there, be it on that server alone.
+    // The repaired server alone can serve every file.
     cluster.process("volume-server-2").kill();
     for (path, pattern) in &stored {
         let back = cluster.api(0).get(path).await.ok();

@@ -1,5 +1,5 @@
-//! A filer is killed in the middle of uploads, deletes and collections: nothing is lost, and the reconciler gives back the room of what that
-//! has left in the volumes.
+//! Kills a filer during uploads, deletes and garbage collection. No file is lost, and the reconciler reclaims
+//! the orphan needles left in the volumes.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::harness::{Cluster, START_WITHIN, Shape, amount, eventually, grows, he
 use crate::kill::history::History;
 use crate::kill::load::Load;
 
-/// More than a needle must be old to be nobody's.
+/// A clock offset greater than the minimum age of an orphan needle.
 const LONG_AGO_S: i64 = -3 * 24 * 3600;
 
 async fn start_again(cluster: &mut Cluster, clock_ahead_s: i64) {
@@ -29,7 +29,7 @@ fn volumes(cluster: &Cluster) -> Vec<Value> {
     admin(cluster, &["--json", "volume", "list"]).ok().json()["volumes"].as_array().unwrap().clone()
 }
 
-/// Seals every volume that holds something; what the reconciler says then.
+/// Seals every non-empty volume, runs the reconciler and returns its report.
 fn compared(cluster: &Cluster, args: &[&str]) -> Value {
     eventually("what holds something is sealed", START_WITHIN, || {
         let is_open = |volume: &Value| volume["state"] != "sealed" && volume["needles"] != 0;
@@ -52,10 +52,10 @@ async fn cluster_what_a_killed_filer_leaves_costs_no_file_and_its_room_comes_bac
     for round in 0..amount("HAY_ROUNDS", 5, 50) {
         let load = Load::start(cluster.api(0), history, random.random());
         grows("the load begins", START_WITHIN, 20, || load.acknowledged()).await;
-        // The collector looks twice in a second.
+        // The garbage collector runs twice a second.
         tokio::time::sleep(Duration::from_millis(random.random_range(0..600))).await;
         cluster.process("filer-1").kill();
-        // A gateway that lives would name all that it has stored to the next filer.
+        // A surviving gateway would report all its needles to the next filer, leaving no orphans.
         cluster.process("gateway-1").kill();
         history = load.stop().await;
         cluster.start_all();
@@ -75,13 +75,13 @@ async fn cluster_what_a_killed_filer_leaves_costs_no_file_and_its_room_comes_bac
     assert_eq!(told["removed"], found["removed"], "{told}");
     println!("at the end: {}", history.verify(&cluster.api(0), "after the reconciler").await);
 
-    // With the files everything goes but the chunks of uploads that may still be completed.
+    // Deleting the files frees everything except the chunks of uploads that may still be completed.
     admin(&cluster, &["rm", "-r", "--yes", "/kill"]).ok();
     let filer = all_collected(&cluster.api(0)).await;
     let left = compared(&cluster, &[]);
     assert_eq!((&left["strays"], &left["needles"]), (&0.into(), &filer["copies"]), "{left}, {filer}");
     for volume in volumes(&cluster).iter().filter(|volume| volume["state"] == "sealed") {
-        // One in which nothing is left may have gone by itself.
+        // An empty volume may already have been removed.
         admin(&cluster, &["volume", "compact", "--wait", &volume["id"].to_string()]);
     }
     let needed = filer["copy_bytes"].as_u64().unwrap();

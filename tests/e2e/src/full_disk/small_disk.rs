@@ -1,5 +1,5 @@
-//! A file system of its own that can be filled: ext4 on a loop device. Without the right to mount, a reserve that is
-//! set close to what the ordinary file system has free does for one.
+//! A small file system that tests can fill: ext4 on a loop device. Without permission to mount, it is
+//! emulated by a reserve close to the free space of the ordinary file system.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-/// Unmounted and gone when it is dropped. Drop the server first.
+/// Unmounted and deleted on drop. Drop the server first.
 pub struct SmallDisk {
     holder: tempfile::TempDir,
     mounted: Option<PathBuf>,
@@ -15,7 +15,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `bytes` large; `reserve` is what the server is to keep free.
+    /// Creates a disk of `bytes` bytes, on which the server should keep `reserve` free.
     pub fn new(bytes: u64, reserve: u64) -> Self {
         let holder = tempfile::Builder::new().prefix("hay-test-disk-").tempdir().unwrap();
         let mounted = mount(holder.path(), bytes);
@@ -38,17 +38,17 @@ impl SmallDisk {
         space.f_bavail * space.f_frsize
     }
 
-    /// What the server is to be told to keep free.
+    /// The free-space reserve to configure on the server.
     pub fn reserve(&self) -> u64 {
         self.reserve
     }
 
-    /// Lays down a ballast that leaves `room` above the reserve.
+    /// Allocates a ballast file that leaves `room` bytes free above the reserve.
     pub fn leave(&self, room: u64) {
         self.lay("ballast", self.reserve + room);
     }
 
-    /// Somebody else takes space, until only `share` percent of the reserve are free.
+    /// Simulates another program using space until only `share` percent of the reserve is free.
     pub fn press(&self, share: u64) {
         self.lay("press", self.reserve / 100 * share);
     }
@@ -62,7 +62,7 @@ impl SmallDisk {
         }
     }
 
-    /// Makes room again.
+    /// Frees the space taken by `leave` and `press`.
     pub fn make_room(&self) {
         for name in ["ballast", "press"] {
             let _ = std::fs::remove_file(self.path().join(name));
@@ -73,7 +73,7 @@ impl SmallDisk {
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         let Some(mounted) = &self.mounted else { return };
-        // A server that was killed a moment ago may still hold it: lazily, then.
+        // A server that was just killed may still have files open, so fall back to a lazy unmount.
         if !run(Command::new("umount").arg(mounted)) {
             run(Command::new("umount").arg("-l").arg(mounted));
         }

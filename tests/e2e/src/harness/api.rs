@@ -1,4 +1,4 @@
-//! The HTTP interface as a well-behaved client uses it.
+//! A well-behaved client of the HTTP API.
 
 use std::sync::Once;
 use std::time::Duration;
@@ -8,9 +8,10 @@ use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Body, Method};
 use serde_json::Value;
 
-/// No single request of the tests takes longer.
+/// Timeout of a single request.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// HTTP_IDLE_TIMEOUT is a minute: a test that does something else for so long may not have heard that the server has closed the connection.
+/// How long an idle connection is reused. Well below HTTP_IDLE_TIMEOUT (one minute), since a busy test may
+/// not notice that the server has closed it.
 const REUSED_WITHIN: Duration = Duration::from_secs(20);
 
 /// A client with or without a token.
@@ -21,7 +22,7 @@ pub struct Api {
     token: Option<String>,
 }
 
-/// A whole answer.
+/// A fully buffered response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub status: u16,
@@ -46,7 +47,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("no JSON ({e}): {:?}", self.text()))
     }
 
-    /// The stable code of a JSON error, or what came instead of one.
+    /// The code of a JSON error, or a description of the body if it is not one.
     pub fn error_code(&self) -> String {
         serde_json::from_slice::<Value>(&self.body)
             .ok()
@@ -60,14 +61,14 @@ impl Answer {
         (200..300).contains(&self.status)
     }
 
-    /// Fails the test unless it succeeded.
+    /// Asserts that the request succeeded.
     #[track_caller]
     pub fn ok(self) -> Self {
         assert!(self.is_success(), "status {}: {}", self.status, self.error_code());
         self
     }
 
-    /// Fails the test unless it is this error.
+    /// Asserts that the response has this status and error code.
     #[track_caller]
     pub fn refused(&self, status: u16, code: &str) {
         assert_eq!((self.status, self.error_code().as_str()), (status, code), "{}", self.text());
@@ -82,19 +83,19 @@ impl Api {
     pub fn new(base: &str, token: Option<&str>) -> Self {
         static PROVIDER: Once = Once::new();
         PROVIDER.call_once(|| {
-            // Another test may have been first: one provider is as good as the other, it is the same.
+            // Another test may already have installed the same provider.
             let _ = rustls::crypto::ring::default_provider().install_default();
         });
         let client = builder().build().unwrap();
         Self { client, base: base.to_owned(), token: token.map(str::to_owned) }
     }
 
-    /// The same, over HTTP/2 on one connection.
+    /// Returns a client that uses a single HTTP/2 connection.
     pub fn over_http2(&self) -> Self {
         Self { client: builder().http2_prior_knowledge().build().unwrap(), ..self.clone() }
     }
 
-    /// The same server with another token, or none.
+    /// Returns a client of the same server with another token, or none.
     pub fn with_token(&self, token: Option<&str>) -> Self {
         Self { token: token.map(str::to_owned), ..self.clone() }
     }
@@ -103,7 +104,7 @@ impl Api {
         self.token.as_deref()
     }
 
-    /// Any request; `path` begins with a slash and is already encoded.
+    /// Sends any request. `path` starts with a slash and is already percent-encoded.
     pub async fn try_send(
         &self,
         method: Method,
@@ -120,7 +121,8 @@ impl Api {
         }
         let body = body.into();
         if method == Method::PUT && body.as_bytes().is_some_and(<[u8]>::is_empty) {
-            // The library announces no body at all then, which the server can't tell from one that was forgotten.
+            // reqwest sends no length for an empty body, which the server could not distinguish from a
+            // forgotten body.
             all.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         let mut request = self.client.request(method, format!("{}{path}", self.base)).headers(all).body(body);
@@ -132,7 +134,7 @@ impl Api {
         Ok(Answer { status, headers, body: answer.bytes().await? })
     }
 
-    /// As [`Api::try_send`], where an answer must come.
+    /// Like [`Api::try_send`], but panics if there is no response.
     pub async fn send(
         &self,
         method: Method,
@@ -145,7 +147,7 @@ impl Api {
             .unwrap_or_else(|e| panic!("{method} {path}: no answer: {e:?}"))
     }
 
-    /// The URL path of a stored path.
+    /// The URL path of a stored file.
     fn file(path: &str) -> String {
         format!("/api/nfs/files/{}", encode_path(path))
     }
@@ -194,7 +196,7 @@ impl Api {
         self.try_send(Method::DELETE, &Self::file(path), &[], "").await
     }
 
-    /// A body that is read as it comes; for what is larger than memory should hold.
+    /// Starts a GET with a streamed body, for files too large to hold in memory.
     pub async fn get_streaming(&self, path: &str) -> reqwest::Result<reqwest::Response> {
         let mut request = self.client.get(format!("{}{}", self.base, Self::file(path)));
         if let Some(token) = &self.token {
@@ -203,13 +205,13 @@ impl Api {
         request.send().await
     }
 
-    /// One page of a listing. `query` without the question mark.
+    /// Fetches one page of a listing. `query` has no leading question mark.
     pub async fn list_page(&self, dir: &str, query: &str) -> Answer {
         let path = format!("/api/nfs/list/{}?{query}", encode_path(dir));
         self.send(Method::GET, path.trim_end_matches('?'), &[], "").await
     }
 
-    /// All pages of a listing, as (path, type).
+    /// Fetches all pages of a listing, as (path, type) pairs.
     pub async fn list_all(&self, dir: &str, recursive: bool, limit: usize) -> Vec<(String, String)> {
         let mut all = Vec::new();
         let mut after = String::new();
@@ -229,7 +231,7 @@ impl Api {
         }
     }
 
-    /// `/api/nfs/cluster/status`.
+    /// Fetches `/api/nfs/cluster/status`.
     pub async fn status(&self) -> Value {
         self.send(Method::GET, "/api/nfs/cluster/status", &[], "").await.ok().json()
     }

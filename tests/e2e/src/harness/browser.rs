@@ -1,4 +1,4 @@
-//! Headless Chromium, driven by ChromeDriver in the words of WebDriver: JSON over HTTP.
+//! Headless Chromium, controlled through ChromeDriver with the WebDriver protocol.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 
 use super::{Api, eventually_async};
 
-/// A page on a busy machine of two cores takes seconds, not minutes.
+/// Timeout for a page condition. Even on a busy two-core machine a page takes only seconds.
 const SHOWN_WITHIN: Duration = Duration::from_secs(120);
 
 const ARGUMENTS: &[&str] = &[
     "--headless=new",
     "--disable-gpu",
-    // Containers often have a small one.
+    // Containers often have a small /dev/shm.
     "--disable-dev-shm-usage",
     "--disable-quic",
     "--no-first-run",
@@ -27,24 +27,24 @@ const ARGUMENTS: &[&str] = &[
     "--disable-sync",
 ];
 
-/// ChromeDriver with all that it has started, killed when it is dropped.
+/// ChromeDriver and its child processes, killed on drop.
 struct Driver(Child);
 
 impl Driver {
-    /// Starts it, and gives its address.
+    /// Starts ChromeDriver and returns its URL.
     fn start() -> (Self, String) {
         let started = Command::new("chromedriver")
             .arg("--port=0")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
-            // The browser is in its group, and ends with it.
+            // The browser joins this process group and is killed with it.
             .process_group(0)
             .spawn();
         let mut driver = Self(started.unwrap_or_else(|e| {
             panic!("chromedriver: {e}: `scripts/setup.sh tests` installs what is missing")
         }));
-        // It stays open: what is said there later must not end in a broken pipe.
+        // Keep the pipe open, so that later output does not fail with a broken pipe.
         let stdout = driver.0.stdout.as_mut().expect("stdout is a pipe");
         let port = BufReader::new(stdout).lines().map_while(Result::ok).find_map(|line| {
             let (_, port) = line.split_once("successfully on port ")?;
@@ -61,10 +61,10 @@ impl Drop for Driver {
     }
 }
 
-/// A browser with a profile of its own. Both go when it is dropped.
+/// A browser with its own profile. Both are removed on drop.
 pub struct Browser {
     api: Api,
-    /// In front of every command's path.
+    /// The path prefix of every WebDriver command.
     session: String,
     _driver: Driver,
     _profile: tempfile::TempDir,
@@ -76,7 +76,7 @@ impl Browser {
         let mut arguments: Vec<String> = ARGUMENTS.iter().map(|&argument| argument.to_owned()).collect();
         arguments.push(format!("--user-data-dir={}", profile.path().display()));
         if geteuid().is_root() {
-            // It does not start as root otherwise.
+            // Chromium does not start as root without this.
             arguments.push("--no-sandbox".to_owned());
         }
         let wanted =
@@ -93,7 +93,7 @@ impl Browser {
         browser
     }
 
-    /// A command of WebDriver; gives its value.
+    /// Sends a WebDriver command and returns its value.
     async fn say(&self, command: &str, what: Value) -> Value {
         let path = format!("{}{command}", self.session);
         let answer = self.api.send(Method::POST, &path, &[], what.to_string()).await;
@@ -106,17 +106,17 @@ impl Browser {
         self.say("/url", json!({ "url": url })).await;
     }
 
-    /// Loads the page anew.
+    /// Reloads the page.
     pub async fn refresh(&self) {
         self.say("/refresh", json!({})).await;
     }
 
-    /// What a script returns, as the body of a function in the page.
+    /// Runs `script` in the page as a function body, and returns its result.
     pub async fn run(&self, script: &str) -> Value {
         self.say("/execute/sync", json!({ "script": script, "args": [] })).await
     }
 
-    /// The same once it is something: neither null, nor false, nor empty.
+    /// Polls `script` until its result is not null, false or an empty string.
     pub async fn until(&self, script: &str) -> Value {
         eventually_async(script, SHOWN_WITHIN, || async {
             match self.run(script).await {
@@ -128,7 +128,7 @@ impl Browser {
         .await
     }
 
-    /// All that can be read.
+    /// The visible text of the page.
     pub async fn text(&self) -> String {
         self.run("return document.body.innerText").await.as_str().unwrap_or_default().to_owned()
     }
@@ -150,13 +150,13 @@ impl Browser {
         self.say(&format!("/element/{element}/value"), json!({ "text": text })).await;
     }
 
-    /// Chooses files in a field for them.
+    /// Selects files in a file input.
     pub async fn choose(&self, selector: &str, files: &[&Path]) {
         let files: Vec<&str> = files.iter().map(|file| file.to_str().expect("a name in UTF-8")).collect();
         self.write(selector, &files.join("\n")).await;
     }
 
-    /// Drags a file or a folder in from outside, and lets it go over an element.
+    /// Drags a file or folder from outside the browser and drops it on an element.
     pub async fn drop_on(&self, selector: &str, path: &Path) {
         let middle = format!(
             "const box = document.querySelector('{selector}').getBoundingClientRect();
@@ -171,13 +171,13 @@ impl Browser {
         }
     }
 
-    /// From now on no more than these bytes leave it in a second.
+    /// Limits the upload rate to `bytes` per second.
     pub async fn send_at_most(&self, bytes: u32) {
         let conditions = json!({ "offline": false, "latency": 0, "download_throughput": 1 << 30, "upload_throughput": bytes });
         self.say("/chromium/network_conditions", json!({ "network_conditions": conditions })).await;
     }
 
-    /// What its console has shown since the last call.
+    /// Returns the console messages since the last call.
     pub async fn log(&self) -> Vec<String> {
         let entries = self.say("/se/log", json!({ "type": "browser" })).await;
         let entries = entries.as_array().cloned().unwrap_or_default();

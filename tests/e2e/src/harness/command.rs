@@ -1,4 +1,4 @@
-//! The `hay` commands as a user types them.
+//! Runs `hay` commands as a user would.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// The `hay` that was built with the same profile as the tests, or the one that `HAY_BINARY` names.
+/// The path of the `hay` binary: `HAY_BINARY`, or the one built with the tests' profile.
 pub fn hay_binary() -> PathBuf {
     if let Some(named) = std::env::var_os("HAY_BINARY") {
         return PathBuf::from(named);
@@ -23,11 +23,12 @@ pub fn hay_binary() -> PathBuf {
     binary
 }
 
-/// An environment in which nothing outside can be reached: there is no such proxy, and no certificate. What is on this machine has to go on.
+/// An environment with an unreachable proxy and no CA certificates. Connections to this machine must still
+/// work in it.
 pub const CUT_OFF: [(&str, &str); 3] =
     [("HTTP_PROXY", "http://127.0.0.1:1"), ("NO_PROXY", ""), ("SSL_CERT_FILE", "/nowhere")];
 
-/// A command that is killed when it is dropped: a test that fails leaves it to nobody.
+/// A child process that is killed on drop, so that a failed test does not leak it.
 pub struct Running(pub Child);
 
 impl Drop for Running {
@@ -37,7 +38,7 @@ impl Drop for Running {
     }
 }
 
-/// What a command did.
+/// The exit code and output of a command.
 #[derive(Debug, Clone)]
 pub struct Ran {
     pub shown: String,
@@ -51,7 +52,7 @@ impl Ran {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// Its stdout, which must be one JSON value and nothing else.
+    /// Parses stdout, which must be exactly one JSON value.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.stdout).unwrap_or_else(|e| {
@@ -59,14 +60,14 @@ impl Ran {
         })
     }
 
-    /// Its stdout as one JSON value a line.
+    /// Asserts that the command succeeded.
     #[track_caller]
     pub fn ok(self) -> Self {
         assert_eq!(self.code, Some(0), "{} failed:\n{}\n{}", self.shown, self.text(), self.stderr);
         self
     }
 
-    /// Fails the test unless the command failed in an orderly way and named all of `words` on stderr.
+    /// Asserts that the command failed without a panic or signal, and that stderr contains all of `words`.
     #[track_caller]
     pub fn fails_naming(self, words: &[&str]) -> Self {
         let code = self.code.unwrap_or_else(|| panic!("{} died of a signal: {}", self.shown, self.stderr));
@@ -79,7 +80,7 @@ impl Ran {
     }
 }
 
-/// Runs `hay` with these arguments; kills it and fails the test when it has not ended `within` that.
+/// Runs `hay` with a timeout. If it expires, kills the command and fails the test.
 #[track_caller]
 pub fn hay_within(within: Duration, args: &[&str]) -> Ran {
     let timer = format!("{}s", within.as_secs());
@@ -97,7 +98,7 @@ pub fn hay_within(within: Duration, args: &[&str]) -> Ran {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let shown = format!("hay {}", args.join(" "));
     let ran = Ran { shown, code: output.status.code(), stdout: output.stdout, stderr };
-    // `timeout` is killed with what it kills, or says so.
+    // On expiry, `timeout` is either killed along with the command or exits with 137.
     assert!(
         !matches!(ran.code, None | Some(137)),
         "{} was still running after {within:?}: {}",
@@ -107,7 +108,7 @@ pub fn hay_within(within: Duration, args: &[&str]) -> Ran {
     ran
 }
 
-/// Runs `hay` with these arguments and environment, without anything on stdin.
+/// Runs `hay` with these arguments and environment, and an empty stdin.
 pub fn hay(args: &[&str], env: &[(&str, &str)]) -> Ran {
     hay_with_input(args, env, b"")
 }
@@ -127,7 +128,7 @@ pub fn hay_with_input(args: &[&str], env: &[(&str, &str)], input: &[u8]) -> Ran 
     let mut stdin = child.stdin.take().expect("stdin is a pipe");
     let input = input.to_vec();
     let feeder = std::thread::spawn(move || {
-        // A command that does not read its input closes the pipe early: that is its right.
+        // A command may close the pipe without reading its input.
         let _ = stdin.write_all(&input);
     });
     let output = child.wait_with_output().unwrap();

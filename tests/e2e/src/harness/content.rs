@@ -1,4 +1,4 @@
-//! Bytes that can be made again from a seed, so that what was stored need not be kept to be compared.
+//! Test data that can be regenerated from a seed, so that it need not be kept for comparison.
 
 use bytes::Bytes;
 use futures::Stream;
@@ -9,7 +9,7 @@ use hay_common::model::Chunk;
 use hay_common::random::SystemRandom;
 use sha2::{Digest, Sha256};
 
-/// The seed of this run: `HAY_SEED`, or a fresh one. Printed, and so shown when the test fails.
+/// Returns `HAY_SEED` or a random seed. Prints it, so that it appears in a failed test's output.
 pub fn seed() -> u64 {
     let seed = match std::env::var("HAY_SEED") {
         Ok(text) => text.parse().expect("HAY_SEED is a number"),
@@ -19,7 +19,7 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// The bytes of a file: a seed and a length. No two seeds share a chunk.
+/// A file's content, defined by a seed and a length. Different seeds share no chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pattern {
     pub seed: u64,
@@ -31,23 +31,23 @@ impl Pattern {
         Self { seed, len }
     }
 
-    /// All of it.
+    /// Generates the entire content.
     pub fn bytes(&self) -> Vec<u8> {
         pattern_bytes(self.seed, 0, self.len as usize)
     }
 
-    /// Whether `part` is what stands at `offset`.
+    /// Whether `part` equals the content at `offset`.
     pub fn matches_at(&self, offset: u64, part: &[u8]) -> bool {
         offset + part.len() as u64 <= self.len && pattern_bytes(self.seed, offset, part.len()) == part
     }
 
-    /// Whether `bytes` are the whole of it.
+    /// Whether `bytes` equals the entire content.
     pub fn is(&self, bytes: &[u8]) -> bool {
         bytes.len() as u64 == self.len && self.matches_at(0, bytes)
     }
 }
 
-/// SplitMix64: every word can be made without those before it.
+/// SplitMix64, which can compute any word without its predecessors.
 fn word(seed: u64, index: u64) -> [u8; 8] {
     let mut z = seed.wrapping_add(index.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -55,9 +55,9 @@ fn word(seed: u64, index: u64) -> [u8; 8] {
     (z ^ (z >> 31)).to_le_bytes()
 }
 
-/// `len` bytes of the pattern from `offset`.
+/// Generates `len` bytes of the pattern, starting at `offset`.
 pub fn pattern_bytes(seed: u64, offset: u64, len: usize) -> Vec<u8> {
-    // The raw seed is spread first: neighbouring seeds must not give shifted copies of each other.
+    // Mix the seed first, so that nearby seeds do not give shifted copies of each other.
     let seed = u64::from_le_bytes(word(seed, u64::MAX / 3));
     let skip = (offset % 8) as usize;
     let words = (skip + len).div_ceil(8) as u64;
@@ -68,7 +68,7 @@ pub fn pattern_bytes(seed: u64, offset: u64, len: usize) -> Vec<u8> {
     out
 }
 
-/// The pattern as a body of parts of 256 KiB.
+/// Streams the pattern in parts of 256 KiB.
 pub fn pattern_stream(pattern: Pattern) -> impl Stream<Item = std::io::Result<Bytes>> + Send + 'static {
     const PART: u64 = 256 << 10;
     futures::stream::iter((0..pattern.len.div_ceil(PART)).map(move |n| {
@@ -83,7 +83,7 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
-/// The ETag that a file of these bytes must have: its hash, or the root of its manifest, quoted.
+/// The expected ETag of a file with these bytes: its hash or its manifest root, in quotes.
 pub fn etag_of(bytes: &[u8]) -> String {
     let chunks: Vec<Chunk> = bytes
         .chunks(CHUNK_BYTES_MAX)

@@ -1,4 +1,4 @@
-//! A process that speaks HTTP with clients, be it a whole Haystore or the gateway of a cluster.
+//! A process that serves the HTTP API: either `hay server` or a cluster's gateway.
 
 use std::net::SocketAddr;
 
@@ -6,7 +6,7 @@ use rustix::process::Pid;
 
 use super::{Api, Metrics, Raw, RawAnswer};
 
-/// Where it is, what may be done there, and who it is.
+/// The address, token and process id of an HTTP server.
 #[derive(Clone)]
 pub struct Endpoint {
     pub http: SocketAddr,
@@ -15,18 +15,18 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// A client with its token.
+    /// A client that uses the endpoint's token.
     pub fn api(&self) -> Api {
         Api::new(&format!("http://{}", self.http), Some(&self.token))
     }
 
-    /// Sends a request head (without the empty line) and a body over a socket of its own; the token and
-    /// `Connection: close` are added.
+    /// Sends a request head (without the final empty line) and a body on a new connection. Adds the token and
+    /// `Connection: close`.
     pub fn raw(&self, head: &str, body: &[u8]) -> std::io::Result<RawAnswer> {
         Raw::exchange(self.http, &self.request(head, body))
     }
 
-    /// The bytes of such a request.
+    /// Builds the bytes that `raw` sends.
     pub fn request(&self, head: &str, body: &[u8]) -> Vec<u8> {
         let token = &self.token;
         let mut bytes = format!(
@@ -37,14 +37,14 @@ impl Endpoint {
         bytes
     }
 
-    /// All metrics now.
+    /// Fetches the current metrics.
     pub fn metrics(&self) -> Metrics {
         let answer = self.raw("GET /metrics HTTP/1.1", b"").unwrap();
         assert_eq!(answer.status, 200, "GET /metrics: {}", answer.text());
         Metrics::parse(&answer.text())
     }
 
-    /// A line of `/proc/PID/status` in bytes, as in `VmHWM`.
+    /// Reads a field of `/proc/PID/status`, such as `VmHWM`, in bytes.
     pub fn memory_bytes(&self, field: &str) -> u64 {
         let path = format!("/proc/{}/status", self.pid.as_raw_nonzero());
         let status = std::fs::read_to_string(path).unwrap();

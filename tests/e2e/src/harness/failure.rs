@@ -1,33 +1,34 @@
-//! What a failed test shows of the processes it started, and why it failed, as the last thing: whoever reads only the
-//! end of a long output still sees it.
+//! Output of a failed test: the logs of its processes, then the reason for the failure. The reason comes last
+//! so that it is visible at the end of a long output.
 
 use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Once;
 
-/// Lines of a log that are shown.
+/// Number of lines shown from each log.
 const LOG_LINES_SHOWN: usize = 25;
-/// Characters of each of them.
+/// Number of characters shown from each line.
 const LOG_LINE_CHARS_SHOWN: usize = 400;
 
 thread_local! {
     static WHY: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// From now on it is remembered why a test panicked.
+/// Installs a panic hook that records the panic message.
 pub fn remember_why() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            // The first reason is the one; what drops afterwards may panic because of it.
+            // Keep the first panic; it may cause further ones in destructors.
             WHY.with_borrow_mut(|why| _ = why.get_or_insert_with(|| panic.to_string()));
             before(panic);
         }));
     });
 }
 
-/// While this thread panics: the ends of the logs of `processes` (their names and logs), and then why it does.
+/// If this thread is panicking, prints the end of each process's log and then the panic message. `processes`
+/// yields names and log paths.
 pub fn show<'a>(processes: impl IntoIterator<Item = (&'a str, &'a Path)>) {
     if !std::thread::panicking() {
         return;

@@ -1,8 +1,8 @@
-//! The Prometheus text of `/metrics`, as numbers.
+//! Parser for the Prometheus text format of `/metrics`.
 
 use std::collections::BTreeMap;
 
-/// All samples: name with labels, as it stands in the text → value.
+/// Sample values, keyed by name and labels as they appear in the text.
 #[derive(Debug, Clone, Default)]
 pub struct Metrics(BTreeMap<String, f64>);
 
@@ -15,17 +15,17 @@ impl Metrics {
         Self(samples.collect())
     }
 
-    /// Whether a metric of this name is there, with whatever labels.
+    /// Whether the metric exists, with any labels.
     pub fn has(&self, name: &str) -> bool {
         self.labelled(name).next().is_some()
     }
 
-    /// Over all labels.
+    /// Sums the metric over all labels.
     pub fn sum(&self, name: &str) -> f64 {
         self.labelled(name).map(|(_, value)| value).sum()
     }
 
-    /// The samples of one metric by the value of one label.
+    /// Sums the metric's samples, grouped by the value of one label.
     pub fn by_label(&self, name: &str, label: &str) -> BTreeMap<String, f64> {
         let mut found = BTreeMap::new();
         let wanted = format!("{label}=\"");

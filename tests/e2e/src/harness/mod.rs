@@ -1,4 +1,4 @@
-//! Starts the real binary and talks to it: everything that the tests of the whole share.
+//! The shared harness of the end-to-end tests, which starts and drives the real binary.
 
 mod api;
 mod browser;
@@ -35,32 +35,33 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/e2e")
 }
 
-/// What the machine can bear at once: clusters of many processes that mostly wait.
+/// Number of mostly idle clusters that may run concurrently.
 const CLUSTERS_AT_ONCE: u32 = 2;
 static MACHINE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(CLUSTERS_AT_ONCE as usize);
 
-/// Held by tests that load the machine: two of them at once would only measure each other.
+/// Exclusive permit for tests that load the machine, which would otherwise distort each other's timing.
 pub async fn heavy() -> tokio::sync::SemaphorePermit<'static> {
     MACHINE.acquire_many(CLUSTERS_AT_ONCE).await.expect("never closed")
 }
 
-/// Held by tests with a cluster that waits more than it works. Whoever soaks reads the times, and has each alone.
+/// Permit for tests with a mostly idle cluster. In a soak run it is exclusive, because timings matter there.
 pub async fn cluster_turn() -> tokio::sync::SemaphorePermit<'static> {
     MACHINE.acquire_many(if soaking() { CLUSTERS_AT_ONCE } else { 1 }).await.expect("never closed")
 }
 
-/// Whether the whole number of rounds is asked for: `make soak`.
+/// Whether this is a full-size run (`make soak`).
 pub fn soaking() -> bool {
     std::env::var_os("HAY_SOAK").is_some_and(|value| value != "0")
 }
 
-/// For what has to be back within 5 s: six times that. Elsewhere than in a soak others may hold it up for longer, and only what never comes
-/// back is a fault.
+/// Timeout for recoveries that should take 5 s. A soak run allows six times that. Other runs share the
+/// machine, so they only check that recovery happens at all.
 pub fn back_within() -> Duration {
     Duration::from_secs(if soaking() { 30 } else { 180 })
 }
 
-/// How much of something a test does: `name` from the environment, else by whether it is a soak.
+/// A test's size parameter: the environment variable `name` if it is set, otherwise the default for a normal
+/// or a soak run.
 pub fn amount(name: &str, in_test: u64, in_soak: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),

@@ -1,7 +1,8 @@
-//! Addresses for processes that are told where to listen, and that listen there again after each restart.
+//! Allocates listen addresses that stay available across a process's restarts.
 //!
-//! Not port 0, asked beforehand: the kernel would give such a port to the next who asks, or to an outgoing connection while
-//! the process is down. These are outside of the range that it chooses from, and in a block that this test process has for itself.
+//! Binding port 0 in advance would not work: while the process is down, the kernel could give the port to
+//! another listener or to an outgoing connection. These ports lie outside the ephemeral range, in a block
+//! reserved by this test process.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::RangeInclusive;
@@ -10,11 +11,11 @@ use std::sync::{Mutex, OnceLock};
 const FIRST: u16 = 5_000;
 const BLOCK: u16 = 1_000;
 const BLOCKS: u16 = 60;
-/// One of so many is taken, the highest: services listen on low ports.
+/// The first choice is one of this many highest blocks, since other services tend to use low ports.
 const TRIED_FIRST: usize = 12;
 
 struct Block {
-    /// As long as it listens, the block is ours.
+    /// This listener reserves the block.
     _guard: TcpListener,
     first: u16,
     next: Mutex<u16>,
@@ -24,7 +25,7 @@ fn listens_nobody(port: u16) -> Option<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()
 }
 
-/// What the kernel chooses from.
+/// The kernel's ephemeral port range.
 fn chosen_by_kernel() -> RangeInclusive<u16> {
     let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let ends: Vec<u16> = text.split_whitespace().filter_map(|end| end.parse().ok()).collect();
@@ -34,15 +35,15 @@ fn chosen_by_kernel() -> RangeInclusive<u16> {
     }
 }
 
-/// The first ports of all blocks, in the order in which they are tried.
+/// Returns the first port of each block, in the order in which the blocks are tried.
 fn blocks(chosen: &RangeInclusive<u16>, process: u32) -> Vec<u16> {
     let all = (0..BLOCKS).rev().map(|n| FIRST + n * BLOCK);
     let is_outside = |first: &u16| first + BLOCK <= *chosen.start() || first > chosen.end();
     let (mut outside, inside): (Vec<u16>, Vec<u16>) = all.partition(is_outside);
-    // Not all begin with the same: a block of a process that was killed may still be in use by what it started.
+    // Vary the first choice, because children of a killed test process may still use its block.
     let tried_first = TRIED_FIRST.min(outside.len());
     outside[..tried_first].rotate_left(process as usize % tried_first.max(1));
-    // Where the kernel chooses from all there are, one of these has to do.
+    // Fall back to blocks inside the ephemeral range, in case it covers all ports.
     outside.extend(inside);
     outside
 }
@@ -54,12 +55,12 @@ fn take_block() -> Block {
     Block { _guard: guard, first, next: Mutex::new(0) }
 }
 
-/// An address that nobody else is given for long.
+/// Returns an address that no other test will be given.
 pub fn free_address() -> SocketAddr {
     static OURS: OnceLock<Block> = OnceLock::new();
     let block = OURS.get_or_init(take_block);
     let mut next = block.next.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-    // Never again from the beginning: a process that is down wants its own again.
+    // Never wrap around, because a stopped process needs its port back.
     while *next < BLOCK - 1 {
         *next += 1;
         let port = block.first + *next;

@@ -1,17 +1,17 @@
-//! HTTP over a bare socket, for requests that no decent client would send.
+//! HTTP over a bare socket, for requests that a well-behaved client would not send.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Nothing that the tests ask for takes longer.
+/// Timeout of socket reads and writes.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// What came back.
+/// A parsed response.
 #[derive(Debug, Clone)]
 pub struct RawAnswer {
     pub status: u16,
-    /// Names in lower case.
+    /// Header names are in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
@@ -31,7 +31,7 @@ impl RawAnswer {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{e}: {}", self.text()))
     }
 
-    /// The stable code of a JSON error, or what came instead of one.
+    /// The code of a JSON error, or a description of the body if it is not one.
     pub fn error_code(&self) -> String {
         serde_json::from_slice::<serde_json::Value>(&self.body)
             .ok()
@@ -40,7 +40,7 @@ impl RawAnswer {
     }
 }
 
-/// A connection that sends exactly the bytes that it is given.
+/// A connection that sends exactly the given bytes.
 pub struct Raw(TcpStream);
 
 impl Raw {
@@ -56,17 +56,17 @@ impl Raw {
         self.0.write_all(bytes)
     }
 
-    /// Says that nothing more will be sent, and goes on reading.
+    /// Half-closes the connection. Reading is still possible.
     pub fn end_of_sending(&self) -> std::io::Result<()> {
         self.0.shutdown(std::net::Shutdown::Write)
     }
 
-    /// Ends the connection at once: what the server has not read yet it never will.
+    /// Resets the connection, discarding data that the server has not read yet.
     pub fn reset(self) {
         let _ = rustix::net::sockopt::set_socket_linger(&self.0, Some(Duration::ZERO));
     }
 
-    /// Whether the server has said something, or closed; asked without waiting.
+    /// Whether the server has sent data or closed the connection. Does not block.
     pub fn has_answer(&self) -> bool {
         self.peeked().is_some()
     }
@@ -87,7 +87,7 @@ impl Raw {
         }
     }
 
-    /// Reads to the end of the connection and takes it apart as one answer; interim answers are skipped.
+    /// Reads until the connection closes and parses one response, skipping interim responses.
     pub fn answer(mut self) -> std::io::Result<RawAnswer> {
         let mut bytes = Vec::new();
         let ended = self.0.read_to_end(&mut bytes);
@@ -101,8 +101,8 @@ impl Raw {
         }
     }
 
-    /// One whole exchange. The request should ask for `Connection: close`. A server that answers before it has read
-    /// everything may close on us: what it said counts, not that the rest could not be sent.
+    /// Sends a request, which should include `Connection: close`, and reads the response. A send error is
+    /// ignored if a response arrives, because the server may answer and close before reading everything.
     pub fn exchange(to: SocketAddr, request: &[u8]) -> std::io::Result<RawAnswer> {
         let mut raw = Self::connect(to)?;
         let sent = raw.send(request);

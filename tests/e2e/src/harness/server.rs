@@ -1,4 +1,4 @@
-//! `hay server` as a process of its own, on a directory that outlives it.
+//! Runs `hay server` as a child process, on a directory that survives restarts.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -14,26 +14,26 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Api, CUT_OFF, Endpoint, Metrics, RawAnswer, eventually, failure, hay_binary};
 
-/// A start may have to replay a log, on a slow disk that others use too.
+/// Generous, because startup may replay a log on a slow, shared disk.
 const START_WITHIN: Duration = Duration::from_secs(240);
-/// SHUTDOWN_GRACE, and what a slow disk takes.
+/// SHUTDOWN_GRACE plus an allowance for a slow disk.
 const STOP_WITHIN: Duration = Duration::from_secs(180);
 
 static STARTS: AtomicU32 = AtomicU32::new(0);
 
-/// How a server is started.
+/// Options for starting a server.
 #[derive(Debug, Clone, Default)]
 pub struct Start {
-    /// The directory; a fresh one where it is missing, gone with the server.
+    /// The data directory. If `None`, a temporary one is created and removed with the server.
     pub dir: Option<PathBuf>,
-    /// Further arguments of `hay server`.
+    /// Additional arguments of `hay server`.
     pub args: Vec<String>,
-    /// Don't wait for `/readyz`, only for the port: a full disk need not be ready.
+    /// Wait only for the port and not for `/readyz`, since a server on a full disk may not be ready.
     pub port_only: bool,
 }
 
 impl Start {
-    /// With every content in a volume as soon as it is acknowledged: for tests that look there.
+    /// Disables staging, so that every acknowledged content is in a volume. For tests that inspect volumes.
     pub fn unstaged() -> Self {
         Self { args: vec!["--stage-max=0".into()], ..Self::default() }
     }
@@ -51,12 +51,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// On a directory of its own, ready.
+    /// Starts a server on a temporary directory and waits until it is ready.
     pub fn start() -> Self {
         Self::start_with(Start::default())
     }
 
-    /// As `start` says.
     pub fn start_with(start: Start) -> Self {
         failure::remember_why();
         let temporary =
@@ -92,7 +91,7 @@ impl Server {
         }
     }
 
-    /// Waits until every role can do its work.
+    /// Waits until all services are ready.
     pub fn wait_ready(&mut self) {
         eventually("GET /readyz answers 200", START_WITHIN, || {
             if let Some(status) = self.child.as_mut().and_then(|c| c.try_wait().unwrap()) {
@@ -103,7 +102,7 @@ impl Server {
         });
     }
 
-    /// Ends it like a power cut of the process: SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
@@ -111,12 +110,12 @@ impl Server {
         }
     }
 
-    /// Asks it to end (SIGTERM) without waiting.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&self) {
         kill_process(self.pid(), Signal::TERM).unwrap();
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the process to exit.
     pub fn wait_end(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("it runs");
         let status = eventually("the server ends", STOP_WITHIN, || match child.try_wait().unwrap() {
@@ -127,19 +126,19 @@ impl Server {
         status
     }
 
-    /// SIGTERM and the end.
+    /// Sends SIGTERM and waits for the exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.terminate();
         self.wait_end()
     }
 
-    /// Starts it again on the same directory.
+    /// Kills the server if it is running, and starts it again on the same directory.
     pub fn restart(&mut self) {
         self.kill();
         self.launch();
     }
 
-    /// Starts it on the same directory and kills it `after` that, however far it has come.
+    /// Restarts the server and kills it once `after` has passed, whether or not startup has finished.
     pub fn start_and_kill(&mut self, after: Duration) {
         self.kill();
         let mut child = spawn(&self.dir, &self.start.args, &self.log);
@@ -149,7 +148,7 @@ impl Server {
         child.wait().unwrap();
     }
 
-    /// Starts a server as `start` says and kills it `after` that: a first start that is cut off.
+    /// Interrupts a first start: launches a server and kills it once `after` has passed.
     pub fn cut_first_start(start: &Start, after: Duration) {
         let dir = start.dir.as_deref().expect("the directory outlives the start");
         let log = dir.with_extension("first-start.log");
@@ -184,7 +183,7 @@ impl Server {
         self.dir.join("credentials.toml")
     }
 
-    /// Everything that it has written to stderr, over all its starts.
+    /// The server's stderr output across all restarts.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
@@ -194,7 +193,7 @@ impl Server {
         Api::new(&self.url(), Some(&self.token))
     }
 
-    /// How it is reached, as of a gateway of a cluster.
+    /// The server as an HTTP endpoint, like a cluster's gateway.
     pub fn endpoint(&self) -> Endpoint {
         Endpoint { http: self.http, token: self.token.clone(), pid: self.pid() }
     }
@@ -243,8 +242,8 @@ impl Drop for Server {
     }
 }
 
-/// One server for all tests that leave others alone: each keeps to a directory of its own. It lives as long as one
-/// of them holds it.
+/// A server shared by tests that do not disturb others, each using its own directory. It runs while any of
+/// them holds it.
 pub fn shared_server() -> Arc<Server> {
     static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     let mut shared = SHARED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -275,7 +274,7 @@ fn spawn(dir: &Path, args: &[String], log: &Path) -> Child {
         .unwrap()
 }
 
-/// Reads stdout to its end, so that the server never blocks on it, and gives the addresses that it names.
+/// Drains stdout so that the server never blocks on it, and yields the listen addresses that it prints.
 fn watch_stdout(child: &mut Child) -> Receiver<SocketAddr> {
     let stdout = child.stdout.take().expect("stdout is a pipe");
     let (found, addresses) = channel();
@@ -293,7 +292,7 @@ fn watch_stdout(child: &mut Child) -> Receiver<SocketAddr> {
     addresses
 }
 
-/// A `name = "value"` of DIR/credentials.toml.
+/// Reads the value of a `name = "value"` line in DIR/credentials.toml.
 fn read_credential(dir: &Path, name: &str) -> String {
     let path = dir.join("credentials.toml");
     let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));

@@ -1,4 +1,4 @@
-//! Directory trees, compared byte for byte.
+//! Byte-for-byte comparison of directory trees.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,8 +13,7 @@ pub struct TreeFile {
     pub bytes: u64,
 }
 
-/// All regular files below `root` in the order of their names; links are neither followed nor listed, directories
-/// that may not be read are left out.
+/// Lists all regular files under `root`, sorted by path. Skips symlinks and unreadable directories.
 pub fn regular_files(root: &Path) -> Vec<TreeFile> {
     let mut found = Vec::new();
     let mut open = vec![root.to_owned()];
@@ -35,7 +34,7 @@ pub fn regular_files(root: &Path) -> Vec<TreeFile> {
     found
 }
 
-/// Every regular file that is missing, extra or not the same in `right`, each in a few words.
+/// Describes each regular file that is missing, extra or different in `right`.
 pub fn compare_trees(left: &Path, right: &Path) -> Vec<String> {
     let mut differences = Vec::new();
     let mut others: BTreeMap<PathBuf, u64> =

@@ -1,14 +1,14 @@
-//! Waiting for something to become true, with an end.
+//! Polling for conditions, with timeouts.
 
 use std::future::Future;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often a condition is looked at.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-/// Measures, for figures that are printed; never for an assertion.
+/// Measures times for printing. Not for use in assertions.
 pub struct Stopwatch(Instant);
 
 impl Stopwatch {
@@ -25,7 +25,7 @@ impl Stopwatch {
     }
 }
 
-/// Asks `look` until it gives something; its error is the reason that is named when `within` has passed.
+/// Polls `look` until it succeeds. Panics with its last error once `within` has passed.
 pub fn eventually<T>(what: &str, within: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let watch = Stopwatch::start();
     loop {
@@ -37,7 +37,8 @@ pub fn eventually<T>(what: &str, within: Duration, mut look: impl FnMut() -> Res
     }
 }
 
-/// Waits until `count` has grown by `more`. The limit is for each that is waited for: how long all of them take is the machine's affair.
+/// Waits until `count` has grown by `more`. The timeout applies to each increase, because the total time
+/// depends on the machine.
 pub async fn grows(what: &str, within: Duration, more: u64, count: impl Fn() -> u64) {
     let from = count();
     let mut last = from;
@@ -51,7 +52,7 @@ pub async fn grows(what: &str, within: Duration, more: u64, count: impl Fn() -> 
     }
 }
 
-/// As [`eventually`], for what is asked on a runtime.
+/// The async version of [`eventually`].
 pub async fn eventually_async<T, F, Fut>(what: &str, within: Duration, mut look: F) -> T
 where
     F: FnMut() -> Fut,

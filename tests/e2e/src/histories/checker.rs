@@ -1,46 +1,47 @@
-//! Whether a history of operations on one object is linearizable: whether each can be given a moment between its call and its
-//! answer, so that one after the other they give just the answers that were given.
+//! Linearizability checker for the history of one object. A history is linearizable if each operation can be
+//! placed at a point between its call and its reply, such that sequential execution gives the observed
+//! replies.
 //!
-//! The search is that of Wing and Gong (1993), with Lowe's memory (2017) of what was tried: the same operations done, and the
-//! same state reached, lead nowhere the second time either; nor do they with more of the unanswered ones done, since those may be
-//! left out. By Herlihy and Wing's theorem on locality a history of many objects
-//! is linearizable if that of each is, so each object is checked alone.
+//! The search is Wing and Gong's (1993), with Lowe's memoization (2017): a set of linearized operations and a
+//! state that failed once will fail again. They also fail with additional unanswered operations, since those
+//! are optional. By Herlihy and Wing's locality theorem, a history of many objects is linearizable if each
+//! object's history is, so objects are checked separately.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// A sequential object.
+/// The sequential specification of an object.
 pub trait Model {
-    /// What it is at one moment.
     type State: Clone + Eq + Hash + Debug;
-    /// An operation with its answer, or without where none came.
+    /// An operation and its reply, if one was received.
     type Step: Debug;
 
-    /// The state after `step`, or `None` where the object would have answered otherwise.
+    /// Returns the state after `step`, or `None` if the object would have replied differently.
     fn apply(state: &Self::State, step: &Self::Step) -> Option<Self::State>;
 }
 
-/// An operation as a client saw it. Times are of one counter; only their order counts.
+/// An operation as a client observed it. Times come from one logical clock; only their order matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen<S> {
     pub began: u64,
-    /// `None`: no answer came. It took effect at some moment after its beginning, once, or never.
+    /// `None` if no reply arrived. The operation then took effect at most once, at any time after `began`.
     pub ended: Option<u64>,
     pub step: S,
 }
 
-/// Tries after which nothing can be said: some seconds. Only many unanswered operations in a history without an order need as many.
+/// Search steps before giving up, which take a few seconds. Only a non-linearizable history with many
+/// unanswered operations needs this many.
 const TRIES_MAX: u64 = 2_000_000;
 
-/// One operation that was given its place, what could have had it instead, and how it was before.
+/// A backtracking point: the chosen operation, the remaining alternatives, and the state before it.
 struct Chosen<T> {
     at: usize,
     others: Vec<usize>,
     state: T,
 }
 
-/// Which operations have their place: all answered ones before `first`, and some others.
+/// The linearized operations: all answered ones before `first`, plus those in `later`.
 #[derive(Clone, Default)]
 struct Done {
     first: usize,
@@ -62,11 +63,13 @@ impl Done {
     }
 }
 
-/// What was tried: answered operations that had their place and the state that was reached, with the unanswered ones of each try.
+/// The memo table. Maps the linearized answered operations and the resulting state to the sets of unanswered
+/// operations with which they were reached.
 struct Tried<T>(HashMap<(usize, Vec<usize>, T), Vec<Vec<usize>>>);
 
 impl<T: Clone + Eq + Hash> Tried<T> {
-    /// Whether this is new: no try led here with as few unanswered operations or fewer. Those stand from `answered` on.
+    /// Records this configuration and returns true, unless it was already reached with a subset of its
+    /// unanswered operations. Those have indexes from `answered` on.
     fn is_new(&mut self, done: &Done, answered: usize, state: &T) -> bool {
         let (later, open) = done.later.split_at(done.later.partition_point(|at| *at < answered));
         let tries = self.0.entry((done.first, later.to_vec(), state.clone())).or_default();
@@ -79,12 +82,12 @@ impl<T: Clone + Eq + Hash> Tried<T> {
     }
 }
 
-/// Finds an order for `history`, which began with the object in `state`.
+/// Searches for a linearization of `history`, starting from `state`.
 ///
 /// # Errors
-/// Says how far an order was found, and what could not come next.
+/// Describes the longest linearizable prefix and the operations that could not follow it.
 pub fn check<M: Model>(state: M::State, history: Vec<Seen<M::Step>>) -> Result<(), String> {
-    // Unanswered operations stand behind the answered ones: they are tried last, since most have no effect that was seen.
+    // Sort unanswered operations last. They are tried last, since most have no observed effect.
     let (mut answered, mut open): (Vec<_>, Vec<_>) =
         history.into_iter().partition(|seen| seen.ended.is_some());
     answered.sort_by_key(|seen| seen.began);
@@ -116,7 +119,7 @@ pub fn check<M: Model>(state: M::State, history: Vec<Seen<M::Step>>) -> Result<(
             continue;
         };
         let Some(after) = M::apply(&state, &all[at].step) else { continue };
-        // Without an answer and without an effect it is as if it had never been.
+        // An unanswered operation without an effect is equivalent to omitting it.
         if at >= count && after == state {
             continue;
         }
@@ -135,7 +138,8 @@ pub fn check<M: Model>(state: M::State, history: Vec<Seen<M::Step>>) -> Result<(
     Err(format!("nothing can be said after {TRIES_MAX} tries; the last was {last:?}"))
 }
 
-/// Which operations can come next: those that began before any of the others had ended. The best one last.
+/// Returns the operations that can come next: those that began before any remaining one ended. The most
+/// promising is last.
 fn candidates<S>(all: &[Seen<S>], answered: usize, done: &Done) -> Vec<usize> {
     let mut found = Vec::new();
     let mut first_end = u64::MAX;
@@ -151,7 +155,7 @@ fn candidates<S>(all: &[Seen<S>], answered: usize, done: &Done) -> Vec<usize> {
     }
     let open = (answered..all.len()).filter(|at| !done.has(*at) && all[*at].began < first_end);
     let mut best_last: Vec<usize> = open.collect();
-    // Who ended first was most likely first.
+    // The operation that ended first most likely took effect first.
     found.sort_by_key(|at| std::cmp::Reverse(all[*at].ended));
     best_last.extend(found);
     best_last

@@ -1,4 +1,4 @@
-//! Clients that write, delete, look and list by several gateways, and note what they were told and when.
+//! Clients that write, delete, stat and list through several gateways, and record each reply with its timing.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,32 +13,32 @@ use super::checker::{Seen, check};
 use super::directory::{Directory, Step, Tag};
 use crate::harness::{Answer, Api, encode_path, etag_of};
 
-/// More of them than directories, so that they meet.
+/// More clients than directories, so that they contend.
 const CLIENTS: u64 = 8;
 const DIRECTORIES: u32 = 3;
 const NAMES: u8 = 3;
 
-/// What the clients of one run share.
+/// State shared by the clients of one run.
 struct Stage {
-    /// A tick for each call and each answer: only their order counts.
+    /// A logical clock that ticks at each call and each reply.
     clock: AtomicU64,
     stop: AtomicBool,
     changes: AtomicU64,
-    /// Contents by their ETags.
+    /// Content tags by ETag.
     tags: Mutex<BTreeMap<String, Tag>>,
 }
 
-/// What one client saw, with the number of the directory where that was.
+/// One client's observations, each with the number of its directory.
 type Notes = Vec<(u32, Seen<Step>)>;
 
-/// A running load, all of it below one directory.
+/// A running workload, confined to one directory tree.
 pub struct Clients {
     stage: Arc<Stage>,
     running: Vec<JoinHandle<Notes>>,
 }
 
 impl Clients {
-    /// Nothing may be below `top` yet.
+    /// `top` must be empty or absent.
     pub fn start(servers: &[Api], top: &str, seed: u64) -> Self {
         let stage = Arc::new(Stage {
             clock: AtomicU64::new(1),
@@ -59,12 +59,13 @@ impl Clients {
         Self { running: running.collect(), stage }
     }
 
-    /// Changes that were acknowledged so far.
+    /// The number of changes acknowledged so far.
     pub fn changes(&self) -> u64 {
         self.stage.changes.load(Ordering::SeqCst)
     }
 
-    /// Ends them, and fails unless what each directory went through has an order. Gives the number of answered operations.
+    /// Stops the clients and asserts that each directory's history is linearizable. Returns the number of
+    /// answered operations.
     pub async fn stop(self, when: &str) -> usize {
         self.stage.stop.store(true, Ordering::SeqCst);
         let mut histories: BTreeMap<u32, Vec<Seen<Step>>> = BTreeMap::new();
@@ -93,7 +94,7 @@ struct Client {
 impl Client {
     async fn run(mut self) -> Notes {
         let mut history = Vec::new();
-        // What it has seen last of each name, for conditions that have a chance.
+        // The last content seen under each name, so that conditional writes can succeed.
         let mut known: BTreeMap<(u32, u8), Option<Tag>> = BTreeMap::new();
         while !self.stage.stop.load(Ordering::SeqCst) {
             let at = (self.random.random_range(0..DIRECTORIES), self.random.random_range(0..NAMES));
@@ -119,7 +120,7 @@ impl Client {
         self.stage.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// One operation; `None` for a look that was not answered, which says nothing.
+    /// Performs one random operation. Returns `None` for an unanswered read, which carries no information.
     async fn act(&mut self, (directory, name): (u32, u8), known: Option<Tag>) -> Option<Step> {
         let path = format!("{}/d{directory}/f{name}", self.top);
         match self.random.random_range(0..11) {
@@ -175,7 +176,7 @@ impl Client {
         }
     }
 
-    /// Whether there was a file to be renamed; `None`: whether it took effect is not known.
+    /// Returns whether the source file existed, or `None` if the outcome is unknown.
     async fn rename(&self, from: &str, to: &str) -> Option<bool> {
         let body = serde_json::json!({ "from": from, "to": to, "replace": true }).to_string();
         let answer = self.api.try_send(Method::POST, "/api/nfs/rename", &[], body).await.ok()?;
@@ -201,7 +202,7 @@ impl Client {
         Some(entries.iter().map(file).collect())
     }
 
-    /// A content that nobody else writes.
+    /// Generates a unique content.
     fn content(&mut self) -> (Tag, String) {
         self.next_tag += 1;
         let body = bytes_of(self.next_tag);
@@ -214,7 +215,7 @@ impl Client {
         tag.unwrap_or_else(|| panic!("nobody has written what has the tag {etag}"))
     }
 
-    /// The status of a change; `None`: whether it took effect is not known.
+    /// Returns the HTTP status of a change, or `None` if the outcome is unknown.
     async fn change(
         &self,
         method: Method,

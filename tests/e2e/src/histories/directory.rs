@@ -1,34 +1,35 @@
-//! One directory as an object: files by their names, each with the tag of its content.
+//! Sequential model of one directory: a map from file names to content tags.
 
 use std::collections::BTreeMap;
 
 use super::checker::Model;
 
-/// What is under a name.
+/// Identifies a file's content.
 pub type Tag = u32;
 
 /// The files of one directory.
 pub struct Directory;
 
-/// What was asked of it, and what it answered.
+/// An operation and its reply. The boolean reply fields are `None` if no reply arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// A file was written, whatever was there. `created`: it answered that nothing was; `None` where no answer came.
+    /// An unconditional write. `created` is whether the file was new.
     Put { name: u8, tag: Tag, created: Option<bool> },
-    /// A file was to be written only over `expected` (`None`: over nothing). `done`: whether it was.
+    /// A write on condition that the file has the content `expected`, or is absent if that is `None`. `done`
+    /// is whether it succeeded.
     PutIf { name: u8, tag: Tag, expected: Option<Tag>, done: Option<bool> },
-    /// A file was to be deleted; `found`: whether one was.
+    /// A delete. `found` is whether the file existed.
     Delete { name: u8, found: Option<bool> },
-    /// The file `from` was to have the name `to`, whatever had that; `found`: whether one was.
+    /// A rename that replaces any file at `to`. `found` is whether `from` existed.
     Rename { from: u8, to: u8, found: Option<bool> },
-    /// What is there was looked at.
+    /// A read of one file's tag.
     Look { name: u8, found: Option<Tag> },
-    /// All was listed.
+    /// A listing of the directory.
     List(BTreeMap<u8, Tag>),
 }
 
 impl Step {
-    /// Whether an answer came.
+    /// Whether a reply arrived.
     pub fn is_answered(&self) -> bool {
         match self {
             Self::Put { created: told, .. }
@@ -39,7 +40,6 @@ impl Step {
         }
     }
 
-    /// Whether it writes.
     pub fn is_change(&self) -> bool {
         !matches!(self, Self::Look { .. } | Self::List(_))
     }

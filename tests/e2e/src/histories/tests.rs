@@ -1,4 +1,4 @@
-//! The checker itself: it passes what a real object gave, and catches what was changed in it.
+//! Tests of the checker: it accepts the histories of an atomic object and rejects tampered ones.
 
 use std::collections::BTreeMap;
 
@@ -68,13 +68,14 @@ fn histories_with_planted_faults_are_caught() {
     assert!(passes(&torn).is_err(), "a listing that shows the later file without the earlier one");
 }
 
-/// A history of several clients of a real, atomic object: each operation acts at some moment between its ends.
-/// Of a hundred, so many are not answered.
+/// Generates a concurrent history of an atomic object, in which each operation takes effect between its call
+/// and its reply. `unanswered_percent` of the operations get no reply.
 fn real(random: &mut StdRng, operations: u64, unanswered_percent: u32) -> Vec<Seen<Step>> {
     let mut state = BTreeMap::new();
     let mut history = Vec::new();
     for n in 0..operations {
-        // The moment is 10 n; calls and answers lie up to three operations around it.
+        // Operations take effect 10 ticks apart. Each call and reply is up to three operations away from that
+        // point.
         let (began, ended) =
             (10 * n + 30 - random.random_range(1..30), 10 * n + 30 + random.random_range(1..30));
         let name = random.random_range(0..3);
@@ -116,9 +117,10 @@ fn histories_of_a_real_object_pass_and_a_look_into_the_past_does_not() {
         let mut random = StdRng::seed_from_u64(seed);
         let history = real(&mut random, 400, 5);
         passes(&history).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-        // With all answers: what has none may have happened or not, and to find no order all of that has to be tried.
+        // Answer all operations here, since proving that no order exists means trying every subset of the
+        // unanswered ones.
         let mut history = real(&mut random, 400, 0);
-        // Somebody is shown at the end what was there at the beginning.
+        // Append a stale read that returns the first content written.
         let first = history.iter().find_map(|seen| match seen.step {
             Step::Put { name, tag, created: Some(_) } => Some((name, tag)),
             _ => None,

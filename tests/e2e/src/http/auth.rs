@@ -1,11 +1,11 @@
-//! A bearer token on everything but health, and no other way in.
+//! Every route except the health checks requires a bearer token, and no other form of credential works.
 
 use reqwest::Method;
 
 use super::is_json_error;
 use crate::harness::{Raw, shared_server};
 
-/// Every route with each of its methods.
+/// The methods and routes that must require a token.
 const GUARDED: &[(&str, &str)] = &[
     ("GET", "/api/nfs/files/auth/file"),
     ("HEAD", "/api/nfs/files/auth/file"),

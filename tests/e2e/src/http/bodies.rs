@@ -1,4 +1,4 @@
-//! Whole bodies of every size, with what belongs to them.
+//! Complete request bodies of every size, with their attributes.
 
 use futures::StreamExt;
 use hay_common::clock::SystemClock;
@@ -9,7 +9,7 @@ use crate::harness::{Pattern, etag_of, pattern_stream, seed, sha256_hex, shared_
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// The edges: of nothing, of a small body, of a small content, of an inner message, of a chunk.
+/// Sizes around each boundary: empty, small body, small content, internal message and chunk.
 const SIZES: &[u64] = &[
     0,
     1,
@@ -90,13 +90,13 @@ async fn http_bodies_keep_content_type_and_user_metadata() {
         assert_eq!(answer.header("x-haystore-meta-empty"), Some(""));
         assert_eq!(answer.header("x-haystore-meta-mixed-case"), Some("Kept As It Is"));
     }
-    // A new file takes nothing over from the old one.
+    // A replacement inherits no attributes from the old file.
     api.put_with("bodies/meta", &[("content-type", "image/png")], "y").await.ok();
     let answer = api.get("bodies/meta").await;
     assert_eq!(answer.header("content-type"), Some("image/png"));
     assert_eq!(answer.header("x-haystore-meta-author"), None);
 
-    // The same bytes under other attributes are another file with attributes of its own.
+    // Files with the same bytes keep separate attributes.
     api.put_with("bodies/meta-2", &[("content-type", "text/plain")], "y").await.ok();
     assert_eq!(api.get("bodies/meta").await.header("content-type"), Some("image/png"));
     assert_eq!(api.get("bodies/meta-2").await.header("content-type"), Some("text/plain"));
@@ -133,7 +133,7 @@ async fn http_bodies_have_a_time() {
         listed["entries"].as_array().unwrap().iter().find(|e| e["name"] == "time").cloned().expect("listed");
     let modified = entry["modified"].to_string();
     assert!(modified.len() > 8, "{entry}");
-    // Log time and wall clock of one machine are never a minute apart.
+    // On one machine, log time is always within a minute of the wall clock.
     if let Some(ms) = entry["modified"].as_u64() {
         assert!(ms / 1000 + 60 >= before && ms / 1000 <= after + 60, "{before} {ms} {after}");
     }

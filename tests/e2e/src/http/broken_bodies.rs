@@ -1,10 +1,11 @@
-//! Bodies that are cut, too long, or not what they say they are: nothing of them appears.
+//! Bodies that are truncated, too long or fail their digest never become visible.
 
 use crate::harness::{Pattern, Raw, RawAnswer, Server, seed, sha256_hex, shared_server};
 
 const MIB: usize = 1 << 20;
 
-/// Sends the head and `sent` bytes, then ends the connection: half (reading on) or wholly.
+/// Sends the head and `sent`, then closes the connection. If `half` is true, half-closes it and reads the
+/// response.
 fn cut(server: &Server, path: &str, framing: &str, sent: &[u8], half: bool) -> Option<RawAnswer> {
     let mut raw = Raw::connect(server.address()).unwrap();
     raw.send(&server.request(&format!("PUT /api/nfs/files/{path} HTTP/1.1\r\n{framing}"), sent)).unwrap();
@@ -119,7 +120,7 @@ async fn http_broken_bodies_longer_than_announced_add_nothing() {
         ),
     ] {
         let head = format!("PUT /api/nfs/files/broken-long/new HTTP/1.1\r\n{framing}");
-        // `Connection: close` is in the head: nothing after the body may count as a request.
+        // The head has `Connection: close`, so nothing after the body may be treated as a request.
         let answer = server.raw(&head, body.as_bytes());
         let stored = api.get("broken-long/new").await;
         assert!(
@@ -163,7 +164,7 @@ async fn http_broken_bodies_of_another_digest_never_appear() {
         let answer = api.put_with("digest/new", &[(super::DIGEST_HEADER, garbage)], "small").await;
         answer.refused(400, "invalid_argument");
     }
-    // The standard's own header (RFC 9530), right and wrong.
+    // The standard header (RFC 9530), with a matching and a mismatching body.
     let field = "sha-256=:LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=:";
     api.put_with("digest/standard", &[("content-digest", field)], "hello").await.ok();
     api.put_with("digest/standard", &[("content-digest", field)], "other")

@@ -8,7 +8,7 @@ const OTHER: &str = "\"000000000000000000000000000000000000000000000000000000000
 const LONG_AGO: &str = "Thu, 01 Jan 1998 00:00:00 GMT";
 const FAR_AHEAD: &str = "Fri, 01 Jan 2100 00:00:00 GMT";
 
-/// What is asked, with which headers, and the status of the answer.
+/// A case's name, request headers and expected status.
 type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], u16);
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn http_conditions_on_ranges() {
         ("another ETag", OTHER, Some(false)),
         ("a weak ETag never matches", weak.as_str(), Some(false)),
         ("an old date", LONG_AGO, Some(false)),
-        // A date may only match when it is strong (a second before now): both are right.
+        // A date matches only if it is a strong validator (at least a second old), so either result is valid.
         ("its own date", modified.as_str(), None),
     ] {
         let answer = api.get_with("conditions/range", &[("range", "bytes=2-4"), ("if-range", value)]).await;
@@ -96,7 +96,7 @@ async fn http_conditions_on_writes() {
 
     api.put_with("conditions/new", only_new, "first").await.ok();
     api.put_with("conditions/new", only_new, "second").await.refused(412, "precondition_failed");
-    // Even what would change nothing.
+    // This also applies to a write of identical content.
     api.put_with("conditions/new", only_new, "first").await.refused(412, "precondition_failed");
     assert_eq!(api.get("conditions/new").await.body, "first");
 
@@ -112,7 +112,7 @@ async fn http_conditions_on_writes() {
     api.put_with("conditions/absent", &[("if-match", "*")], "lost").await.refused(412, "precondition_failed");
     assert_eq!(api.get("conditions/absent").await.status, 404);
 
-    // No larger than what is read of a body that nobody wants: beyond it the answer may be lost to a reset.
+    // Stay within what the server drains of a refused body. Beyond that, a reset may hide the response.
     let large = vec![7u8; 7 << 20];
     api.put_with("conditions/new", only_new, large.clone()).await.refused(412, "precondition_failed");
     api.put_with("conditions/large", only_new, large.clone()).await.ok();
@@ -155,7 +155,7 @@ async fn http_conditions_let_one_of_many_writers_win() {
         let stored = api.get(&path).await.text();
         assert_eq!(stored, format!("writer {}", winners[0]), "the winner's bytes are there");
 
-        // Compare and swap: everybody adds one to the same version, one gets through.
+        // Compare-and-swap: all writers replace the same version, and exactly one succeeds.
         let etag = etag_of(stored.as_bytes());
         let swaps = (0..16).map(|n| {
             let (api, path, etag) = (api.clone(), path.clone(), etag.clone());

@@ -1,4 +1,4 @@
-//! `Idempotency-Key`: a retry after a lost answer acts once.
+//! `Idempotency-Key`: a request that is retried after a lost response takes effect once.
 
 use futures::future::join_all;
 
@@ -87,7 +87,8 @@ async fn http_idempotency_at_the_same_time_acts_once() {
         }))
         .await;
         for answer in all {
-            // One acts, the others hear of its success; who comes while it acts may be told to come again.
+            // One request takes effect and the others get its result. A request that arrives meanwhile may be
+            // asked to retry.
             assert!(answer.is_success() || answer.status == 503, "{}: {}", answer.status, answer.text());
         }
         assert_eq!(api.get(&path).await.body, "same");

@@ -1,4 +1,4 @@
-//! Thousands of connections that ask nothing.
+//! Thousands of idle connections.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,25 +8,25 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::harness::{Pattern, Server, Stopwatch, heavy, seed};
 
-/// As many as a gateway takes: whoever comes then needs the place of another.
+/// A gateway's connection limit, so that each further connection must evict one.
 const CONNECTIONS: u64 = 10_000;
-/// What they may add to the process.
+/// Maximum memory that the idle connections may add to the process.
 const MEMORY_MAX: u64 = 256 << 20;
-/// Few enough that it is over before the connections' own time is (HTTP_HEADER_TIMEOUT).
+/// Few enough to finish before the idle connections time out (HTTP_HEADER_TIMEOUT).
 const EXCHANGES: u64 = 50;
-/// Whoever came to places that nobody gives up would wait for the end of that time.
+/// Latency limit. If no idle connection were evicted, a new one would have to wait for that timeout.
 const PACE_MAX: Duration = Duration::from_secs(15);
 
-/// How many connections this process may open.
+/// Raises the open-file limit and returns how many connections the test can open.
 fn connections() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    // A server has a place for every second of its files.
+    // A server allows connections for half of its open-file limit.
     CONNECTIONS.min(files / 2)
 }
 
-/// A connection that stays. Every second one has asked something before.
+/// Opens an idle connection. Every other one makes a request first.
 fn idle(server: &Server, number: u64) -> TcpStream {
     let mut stream = TcpStream::connect(server.address()).unwrap();
     if number % 2 == 1 {
@@ -41,7 +41,7 @@ fn is_open(mut stream: &TcpStream) -> bool {
     matches!(stream.read(&mut [0; 1]), Err(error) if error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
-/// The median time for storing a file and reading it, with a new connection for each.
+/// The median time to write and read a file, with a new connection for each request.
 fn pace(server: &Server, seed: u64) -> Duration {
     let mut took: Vec<Duration> = (0..EXCHANGES)
         .map(|n| {
@@ -76,7 +76,7 @@ async fn http_idle_connections_by_the_thousand_take_little_and_keep_nobody_out()
         after >> 20,
         before >> 20
     );
-    // After 30 s those that have asked nothing are cut off, others or not.
+    // Connections that sent nothing are closed after 30 s regardless of demand.
     assert!(lasted > 25.0 || open > count / 10 * 9, "only a few give their places to others");
     assert!(after.saturating_sub(before) < MEMORY_MAX, "{after} bytes, {before} before");
     assert!(crowded < PACE_MAX, "{crowded:?} beside them, {alone:?} without");

@@ -1,4 +1,4 @@
-//! Requests beyond their limits.
+//! Requests that exceed size limits.
 
 use crate::harness::{Raw, shared_server};
 
@@ -67,7 +67,7 @@ fn http_limits_a_length_beyond_the_largest_file_is_refused_at_once() {
     for length in ["8796093022209", "9223372036854775807", "18446744073709551615"] {
         let head = format!("PUT /api/nfs/files/limits/huge HTTP/1.1\r\nContent-Length: {length}");
         let answer = server.raw(&head, b"some bytes").unwrap();
-        // What no number of bytes can be is refused by the grammar of HTTP itself.
+        // The HTTP parser itself rejects lengths that it cannot represent.
         assert!(matches!(answer.status, 400 | 413 | 431), "{length}: {} {}", answer.status, answer.text());
     }
 }
@@ -88,9 +88,9 @@ fn http_limits_what_is_no_http_is_refused() {
     ] {
         let mut raw = Raw::connect(server.address()).unwrap();
         raw.send(request.as_bytes()).unwrap();
-        // It may have closed already.
+        // The server may already have closed the connection.
         let _ = raw.end_of_sending();
-        // Closed without a word, or refused: never an answer of success, and never the end of the server.
+        // The server may close silently or return an error, but must neither report success nor crash.
         if let Ok(answer) = raw.answer() {
             assert!((400..600).contains(&answer.status), "{request:?}: {}", answer.status);
         }

@@ -1,4 +1,4 @@
-//! Listings: order, pages, recursion.
+//! Listings: ordering, pagination and recursion.
 
 use futures::{StreamExt, stream};
 
@@ -62,7 +62,7 @@ async fn http_listing_names_what_is_in_one_directory() {
     assert_eq!(dir["type"], "directory", "{dir}");
     assert!(dir["etag"].is_null(), "{dir}");
 
-    // With and without the slash at the end it is the same directory.
+    // A trailing slash makes no difference.
     let slashed = api.list_page("listing/", "").await.ok().json();
     assert_eq!(slashed["entries"], page["entries"]);
 }
@@ -131,7 +131,7 @@ async fn http_listing_of_more_than_a_page() {
     let ls = ["--credentials", credentials.to_str().unwrap(), "ls", "/listing-many", "--prefix", "f0070"];
     assert_eq!(crate::harness::hay(&ls, &[]).ok().text().lines().count(), 10);
 
-    // Removed at one blow, in more than one command.
+    // A single recursive delete that takes several commands.
     let removed =
         api.send(reqwest::Method::DELETE, "/api/nfs/files/listing-many/?recursive=true", &[], "").await;
     assert!(removed.is_success(), "{}: {}", removed.status, removed.text());
@@ -158,7 +158,7 @@ async fn http_listing_refuses_parameters_that_it_cannot_use() {
         assert_eq!(answer.status, 400, "{query}: {}", answer.text());
         assert_eq!(answer.error_code(), "invalid_argument", "{query}");
     }
-    // Whether 0 and what is beyond the limit are refused or brought into it: no page is ever larger.
+    // A limit of 0 or above the maximum may be either rejected or clamped.
     for query in ["limit=0", "limit=10001", "limit=4294967295"] {
         let answer = api.list_page("listing-bad", query).await;
         assert!(matches!(answer.status, 200 | 400), "{query}: {}", answer.status);

@@ -1,6 +1,6 @@
-//! The HTTP interface, case by case: what is accepted, what is refused and with which words.
+//! Tests of the HTTP API: which requests are accepted, and which errors the others get.
 //!
-//! All tests but a few share one server; each keeps to a directory of its own.
+//! Most tests share one server, each using its own directory.
 
 mod auth;
 mod bodies;
@@ -18,7 +18,8 @@ mod version_two;
 
 use crate::harness::RawAnswer;
 
-/// Every error outside of the HTTP grammar itself is JSON with a stable code and a sentence.
+/// Asserts that the response is a JSON error with this status and code, and a message. All errors except HTTP
+/// syntax errors have this form.
 #[track_caller]
 fn is_json_error(answer: &RawAnswer, status: u16, code: &str, of: &str) {
     assert_eq!((answer.status, answer.error_code().as_str()), (status, code), "{of}: {}", answer.text());
@@ -29,5 +30,5 @@ fn is_json_error(answer: &RawAnswer, status: u16, code: &str, of: &str) {
     assert!(message.len() > 5, "{of}: says only {message:?}");
 }
 
-/// Where a client announces the SHA-256 of a body, in hex.
+/// The header in which a client declares a body's SHA-256, in hex.
 const DIGEST_HEADER: &str = "x-haystore-sha256";

@@ -1,9 +1,10 @@
-//! Paths: traversal in every encoding, what a name may be, files where directories are meant and the reverse.
+//! Path handling: traversal in every encoding, valid names, and files in place of directories and the
+//! reverse.
 
 use super::is_json_error;
 use crate::harness::shared_server;
 
-/// As they stand in the request line, after `/api/nfs/files/`.
+/// Malicious paths, as they appear in the request line after `/api/nfs/files/`.
 const HOSTILE: &[&str] = &[
     "..",
     "../",

@@ -1,9 +1,9 @@
-//! Ranges, on both routes that serve bytes.
+//! Range requests on both routes that serve file data.
 
 use crate::harness::{Answer, Pattern, encode_path, seed, shared_server};
 use reqwest::Method;
 
-/// What a Range header of a file of 1,000 bytes leads to.
+/// The expected result of a Range header for a file of 1,000 bytes.
 enum Wanted {
     Part(u64, u64),
     Whole,
@@ -31,7 +31,7 @@ const OF_1000: &[(&str, Wanted)] = &[
     ("bytes=1000-1000", Refused),
     ("bytes=5000-6000", Refused),
     ("bytes=-0", Refused),
-    // What is no range by the grammar is as if it were not there (RFC 9110, 14.2).
+    // A syntactically invalid range is ignored (RFC 9110, 14.2).
     ("bytes=", Whole),
     ("bytes=-", Whole),
     ("bytes=5", Whole),
@@ -110,7 +110,7 @@ async fn http_ranges_with_numbers_beyond_64_bits_do_no_harm() {
     }
 }
 
-/// The parts of a `multipart/byteranges` body: where each begins and ends in its file of `size` bytes, and its bytes.
+/// Parses a `multipart/byteranges` body for a file of `size` bytes into each part's start, end and data.
 fn parts(answer: &Answer, size: u64) -> Vec<(u64, u64, Vec<u8>)> {
     let kind = answer.header("content-type").unwrap();
     let boundary = kind.strip_prefix("multipart/byteranges; boundary=").expect("several parts").to_owned();
@@ -147,12 +147,13 @@ async fn http_ranges_in_lists_come_in_one_answer() {
     for (range, expected) in [
         ("bytes=0-9,1000-1009".to_owned(), vec![(0, 10), (1_000, 1_010)]),
         ("bytes=-10, 5000-5000 ,0-0".to_owned(), vec![(end - 10, end), (5_000, 5_001), (0, 1)]),
-        // Over chunks, in an order of its own, one of them nowhere.
+        // Ranges that span chunks, are out of order, and include an unsatisfiable one.
         (
             format!("bytes={}-{},0-{},99999999-", 8 * MIB - 3, 17 * MIB, MIB),
             vec![(8 * MIB - 3, 17 * MIB + 1), (0, MIB + 1)],
         ),
-        // The first comes from behind the chunks that the filer tells at first, the second from before them.
+        // The first range starts in a later chunk, so the second lies before the chunks in the filer's first
+        // reply.
         (format!("bytes={}-,5-7", 18 * MIB), vec![(18 * MIB, end), (5, 8)]),
     ] {
         let answer = api.get_with("ranges/list", &[("range", &range)]).await;
@@ -163,12 +164,13 @@ async fn http_ranges_in_lists_come_in_one_answer() {
         assert_eq!(parts.iter().map(|(from, to, _)| (*from, *to)).collect::<Vec<_>>(), expected, "{range}");
         assert!(parts.iter().all(|(from, _, bytes)| file.matches_at(*from, bytes)), "{range}: other bytes");
     }
-    // One that is left after they were joined, or the others lie nowhere, is an answer like any.
+    // If only one range remains after merging and dropping unsatisfiable ones, the response has a single
+    // part.
     for (range, from, to) in [
         ("bytes=0-9,5-19,20-29", 0, 30),
         ("bytes=0-1,4-5", 0, 6),
         ("bytes=99999999-,7-8", 7, 9),
-        // What is asked for first lies in a chunk behind the one where the answer begins.
+        // The first requested range is in a later chunk than the start of the merged range.
         ("bytes=8388608-8388617,8388500-8388600", 8_388_500, 8_388_618),
         ("bytes=-5,0-", 0, 20_971_525),
     ] {
@@ -196,7 +198,7 @@ async fn http_ranges_in_lists_keep_to_conditions_and_limits() {
     assert_eq!((other.status, other.body.as_ref()), (200, content.as_slice()));
     let head = api.head_with("ranges/some", &[two]).await;
     assert_eq!((head.status, head.header("content-length")), (200, Some("100000")));
-    // More than anybody needs are ignored, and however they overlap nobody gets more than the file.
+    // A header with too many ranges is ignored, and overlapping ranges never return more than the file.
     let many = |count: usize| {
         let ranges: Vec<String> = (0..count).map(|n| format!("{}-{}", n * 500, n * 500)).collect();
         format!("bytes={}", ranges.join(","))
@@ -239,7 +241,7 @@ async fn http_ranges_across_chunks() {
         (pattern.len - 1, pattern.len),
         (1, pattern.len - 1),
         (3 * MIB + 7, 5 * MIB + 11),
-        // As long as one inner message, and around it.
+        // Lengths around the maximum size of an internal message.
         (1, 4 * MIB),
         (1, 4 * MIB + 1),
         (5, 4 * MIB + 6),

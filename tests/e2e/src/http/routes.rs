@@ -5,7 +5,7 @@ use crate::harness::shared_server;
 
 const METHODS: &[&str] = &["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS", "TRACE", "PROPFIND"];
 
-/// Each route with the methods that it knows.
+/// Each route with its supported methods.
 const ROUTES: &[(&str, &[&str])] = &[
     ("/api/nfs/files/routes/file", &["GET", "HEAD", "PUT", "POST", "PATCH", "DELETE", "OPTIONS"]),
     ("/api/nfs/stream/routes/file", &["GET", "HEAD"]),

@@ -1,15 +1,16 @@
-//! Clients that send hardly anything: they lose their connection, those that are merely slow do not.
+//! Clients below the minimum transfer rate are disconnected, and slow clients above it are not.
 
 use std::thread;
 use std::time::Duration;
 
 use crate::harness::{Pattern, Raw, RawAnswer, Server, seed, shared_server};
 
-/// BODY_RATE_WINDOW and HTTP_HEADER_TIMEOUT are 30 s; a busy machine may look late.
+/// BODY_RATE_WINDOW and HTTP_HEADER_TIMEOUT are 30 s, but a busy machine may check late.
 const CUT_WITHIN: Duration = Duration::from_secs(180);
 const TICK: Duration = Duration::from_secs(1);
 
-/// Sends `head` and `first`, then `step` bytes a second until the server has had enough, or `rest` is sent.
+/// Sends `head` and `first`, then `rest` at `step` bytes per second until it ends or the server responds or
+/// disconnects.
 fn trickle(server: &Server, head: &str, first: &[u8], rest: &[u8], step: usize) -> Result<RawAnswer, String> {
     let mut raw = Raw::connect(server.address()).unwrap();
     raw.send(&server.request(head, first)).map_err(|e| e.to_string())?;
@@ -22,7 +23,8 @@ fn trickle(server: &Server, head: &str, first: &[u8], rest: &[u8], step: usize) 
     raw.answer().map_err(|e| e.to_string())
 }
 
-/// Two uploads of several requests starve. Of one in order what had come is kept, and a numbered chunk comes whole or not at all.
+/// Starves two resumable uploads. The sequential one keeps the bytes received so far, while a numbered chunk
+/// is atomic.
 fn an_upload_starves(server: &Server, body: &[u8]) {
     let (length, at_once) = (body.len(), 200 << 10);
     let begin = format!(
@@ -70,17 +72,17 @@ fn http_slow_clients_below_the_floor_are_cut_and_others_are_not() {
     let body = Pattern::new(seed, 1 << 20).bytes();
     let (announce, body) = (format!("Content-Length: {}", body.len()), body.as_slice());
     thread::scope(|scope| {
-        // 200 KiB at once, so that it holds a buffer, then 200 bytes a second.
+        // Send 200 KiB at once to occupy a buffer, then 200 bytes per second.
         let starved = scope.spawn(|| {
             let head = format!("PUT /api/nfs/files/slow/starved HTTP/1.1\r\n{announce}");
             trickle(server, &head, &body[..200 << 10], &body[200 << 10..], 200)
         });
-        // A small body that never comes.
+        // A small body that never completes.
         let small = scope.spawn(|| {
             let head = "PUT /api/nfs/files/slow/small HTTP/1.1\r\nContent-Length: 20000";
             trickle(server, head, &body[..100], &body[100..20_000], 10)
         });
-        // A head that never ends.
+        // Headers that never end.
         let header = scope.spawn(|| {
             let mut raw = Raw::connect(server.address()).unwrap();
             raw.send(b"GET /healthz HTTP/1.1\r\nHost: x\r\n").unwrap();
@@ -92,14 +94,14 @@ fn http_slow_clients_below_the_floor_are_cut_and_others_are_not() {
             }
             Err("it was heard for minutes")
         });
-        // 20 KiB a second: slow, and above the floor.
+        // 20 KiB per second is slow but above the minimum rate.
         let steady = scope.spawn(|| {
             let head = format!("PUT /api/nfs/files/slow/steady HTTP/1.1\r\n{announce}");
             trickle(server, &head, &body[..300 << 10], &body[300 << 10..], 20 << 10)
         });
         let upload = scope.spawn(|| an_upload_starves(server, body));
         for (name, cut) in [("starved", starved), ("small", small)] {
-            // Cut with a word, or without one.
+            // The server may disconnect with or without a response.
             if let Ok(answer) = cut.join().unwrap() {
                 assert_eq!((answer.status, answer.error_code().as_str()), (408, "too_slow"), "{name}");
             }

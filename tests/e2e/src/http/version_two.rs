@@ -1,4 +1,4 @@
-//! The same interface over HTTP/2.
+//! The HTTP API over HTTP/2.
 
 use bytes::Bytes;
 use futures::future::join_all;

@@ -1,4 +1,4 @@
-//! What was acknowledged, and what may have happened besides.
+//! Tracks acknowledged writes, and unanswered ones that may or may not have taken effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,25 +7,25 @@ use futures::{StreamExt, stream};
 
 use crate::harness::{Api, Pattern, etag_of};
 
-/// The state of one path: absent, or these bytes.
+/// A path's content, or `None` if it is absent.
 pub type State = Option<Pattern>;
 
-/// One path. Only one writer ever touches it, so its states follow each other.
+/// The expected state of one path. It has a single writer, so its states are sequential.
 #[derive(Debug, Clone, Default)]
 pub struct Track {
-    /// As the last acknowledged write left it.
+    /// The state after the last acknowledged write.
     pub known: State,
-    /// A write that was sent and not answered: it happened, or it did not.
+    /// The state requested by an unanswered write, which may or may not have taken effect.
     pub open: Option<State>,
 }
 
-/// All paths.
+/// The expected state of all paths.
 pub struct History {
     pub tracks: BTreeMap<String, Track>,
     pub next_content: u64,
 }
 
-/// What a verification has seen.
+/// Statistics of a verification.
 pub struct Seen {
     files: usize,
     bytes: u64,
@@ -47,8 +47,8 @@ impl History {
         Self { tracks: BTreeMap::new(), next_content: seed }
     }
 
-    /// Compares every path with what it may be, byte for byte, and the listing with the paths; afterwards what was
-    /// open is known.
+    /// Checks every path byte for byte against its possible states, and the listing against the paths. This
+    /// resolves all unanswered writes.
     pub async fn verify(&mut self, api: &Api, when: &str) -> Seen {
         let mut seen = Seen { files: 0, bytes: 0, absent: 0, open_done: 0, open_undone: 0 };
         let mut present = BTreeSet::new();
@@ -91,7 +91,7 @@ async fn files_listed(api: &Api) -> BTreeSet<String> {
         .collect()
 }
 
-/// What is at `path` now; fails unless it is one of the states that it may have.
+/// Reads the current state of `path`, and fails unless it is one of the possible states.
 async fn look(api: &Api, path: &str, track: &Track, when: &str) -> State {
     let may_be = [Some(track.known), track.open];
     let answer = api.get(path).await;

@@ -1,4 +1,4 @@
-//! Writers that never stop: new files, replacements and deletes of all sizes, each answer noted.
+//! A continuous write load of creates, overwrites and deletes of all sizes that records every response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use crate::harness::{Api, Pattern, pattern_stream};
 const WRITERS: u64 = 12;
 const PATHS_PER_WRITER: u64 = 40;
 
-/// What writers take for an answer.
+/// Whether the writers tolerate errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Errors {
-    /// The server may go away, or say that it is going.
+    /// The server may disappear, or return 503 while it shuts down.
     Expected,
-    /// Every request must be answered, and well.
+    /// Every request must succeed.
     Never,
 }
 
@@ -33,16 +33,16 @@ pub struct Load {
 }
 
 impl Load {
-    /// Goes on where `history` stands, against a server that may go away.
+    /// Continues from `history` against a server that may disappear.
     pub fn start(api: Api, history: History, seed: u64) -> Self {
         Self::start_on(&[api], Errors::Expected, history, seed)
     }
 
-    /// Goes on where `history` stands, each writer at one of `servers`.
+    /// Continues from `history`, with the writers spread over `servers`.
     pub fn start_on(servers: &[Api], errors: Errors, mut history: History, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
-        // Each writer takes contents from a range of its own, of which no round sees the end.
+        // Each writer has its own range of content seeds, large enough for any round.
         const CONTENTS: u64 = 1 << 20;
         let writers = (0..WRITERS)
             .map(|number| {
@@ -70,12 +70,12 @@ impl Load {
         }
     }
 
-    /// How many writes were acknowledged so far.
+    /// The number of writes acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// The server is gone, or going: gathers what each writer knows.
+    /// Stops the writers and merges their histories.
     pub async fn stop(self) -> History {
         self.stop.store(true, Ordering::SeqCst);
         let mut history = History::new(self.next_content);
@@ -118,7 +118,7 @@ impl Writer {
         self.tracks
     }
 
-    /// A delete now and then, else new bytes.
+    /// Chooses the next state: occasionally a delete, otherwise new content.
     fn choose(&mut self, known: State) -> State {
         if known.is_some() && self.random.random_ratio(1, 6) {
             return None;
@@ -136,7 +136,8 @@ impl Writer {
         Some(Pattern::new(self.next_content, len))
     }
 
-    /// Whether it was acknowledged. An unanswered write ends the writer: what became of it will show.
+    /// Returns whether the write was acknowledged. An unanswered write stops the writer, and verification
+    /// later determines its outcome.
     async fn write(&mut self, path: &str, known: State, next: State) -> bool {
         let sent = match next {
             Some(pattern) if self.random.random_ratio(1, 4) => {
@@ -150,7 +151,7 @@ impl Writer {
             other if self.errors == Errors::Never => {
                 panic!("{path}, from {known:?} to {next:?}: a client saw an error: {other:?}")
             }
-            // A server that is ending may say so instead of nothing.
+            // A server that is shutting down may return 503 instead of not responding.
             Ok(answer) if answer.status == 503 => {
                 let deadline = crate::harness::Stopwatch::start();
                 while !self.stop.load(Ordering::SeqCst) {

@@ -1,4 +1,4 @@
-//! The same by gRPC, over HTTP/2: each method refuses whom its route refuses, and lets in whom that lets in.
+//! The authorization matrix over gRPC: each method allows and denies the same callers as its HTTP route.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::{CALLERS, Call, Document, Told, is_said, sample, told};
 use crate::harness::{Api, Server};
 
-/// What a call says in its path, its query and its body, as fields.
+/// Collects a call's path, query and body parameters as message fields.
 fn fields(document: &Document, call: &Call<'_>, caller: &str) -> Value {
     let mut fields = Map::new();
     for parameter in call.operation["parameters"].as_array().into_iter().flatten() {
@@ -60,12 +60,12 @@ fn is(answer: &Result<Bytes, Status>, told: Told) -> bool {
         (Told::Forbidden, code) => code == Some("forbidden"),
         (Told::Nothing, code) => code == Some("not_found"),
         (Told::Done, None) => true,
-        // It was done over HTTP before, or is about what is not there.
+        // The HTTP pass has already made the change, or the target does not exist.
         (Told::Done, Some(code)) => ["not_found", "already_exists", "precondition_failed"].contains(&code),
     }
 }
 
-/// What is not as the rules say, by the operation.
+/// Returns the violations of the rules, by operation.
 pub async fn wrong<'d>(
     server: &Server,
     document: &Document,

@@ -1,4 +1,4 @@
-//! Clients that work, and clients that stop in the middle.
+//! Active clients, and clients that stall in the middle of a request.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::harness::{Api, Endpoint, Pattern};
 
-/// Clients that put, get and compare until they are told to stop.
+/// Clients that write, read and verify files until they are stopped.
 pub struct Workers {
     end: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<u64>>,
@@ -24,7 +24,8 @@ impl Workers {
         Self { end, tasks }
     }
 
-    /// How many operations each has done; fails when one of them met an error or wrong bytes.
+    /// Stops the workers and returns each one's number of operations. Fails if any saw an error or wrong
+    /// data.
     pub async fn stop(self) -> Vec<u64> {
         self.end.store(true, Ordering::SeqCst);
         let mut done = Vec::new();
@@ -36,7 +37,8 @@ impl Workers {
 }
 
 async fn work(api: Api, worker: u64, seed: u64, end: Arc<AtomicBool>) -> u64 {
-    // Below and above SMALL_BODY_BYTES_MAX: the larger ones need a chunk slot as the stalled ones do.
+    // Sizes on both sides of SMALL_BODY_BYTES_MAX. The larger ones compete with the stalled uploads for chunk
+    // slots.
     const SIZES: [u64; 5] = [100, 4_096, 60_000, 200_000, 1_000_000];
     let mut done = 0;
     while !end.load(Ordering::SeqCst) {
@@ -55,12 +57,12 @@ async fn work(api: Api, worker: u64, seed: u64, end: Arc<AtomicBool>) -> u64 {
     done
 }
 
-/// Connections whose other end hangs.
+/// Connections of stalled clients.
 pub struct Stalled(Vec<TcpStream>);
 
 impl Stalled {
-    /// Uploads that announce 8 MiB or 48 KiB and stop on the way: in the middle of a chunk, of a small body, right
-    /// after the head, and in the middle of the head.
+    /// Opens uploads that declare 8 MiB or 48 KiB and stall at various points: within a chunk, within a small
+    /// body, right after the headers, or within the headers.
     pub fn connect(server: &Endpoint, count: usize) -> Self {
         let stalled = (0..count).map(|n| {
             let (announced, sent) = match n % 8 {
@@ -80,13 +82,13 @@ impl Stalled {
         Self(stalled.collect())
     }
 
-    /// Downloads that are asked for and never read.
+    /// Starts downloads and never reads them.
     pub fn reading(server: &Endpoint, count: usize, path: &str) -> Self {
         let request = server.request(&format!("GET /api/nfs/files/{path} HTTP/1.1"), b"");
         Self((0..count).map(|_| open(server, &request)).collect())
     }
 
-    /// How many the server has not cut off.
+    /// The number of connections that the server has not closed.
     pub fn still_open(&self) -> usize {
         let open = |stream: &&TcpStream| {
             let mut stream: &TcpStream = stream;
@@ -97,7 +99,8 @@ impl Stalled {
     }
 }
 
-/// Sends as much as the server takes without waiting, so that a server that reads no further holds nobody up.
+/// Connects and sends as much as the server accepts promptly, so that a server that stops reading does not
+/// block the test.
 fn open(server: &Endpoint, request: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(server.http).unwrap();
     stream.set_nonblocking(true).unwrap();

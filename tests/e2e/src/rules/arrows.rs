@@ -1,4 +1,4 @@
-//! Which crate may depend on which (docs/ARCHITECTURE.md).
+//! The allowed dependencies between crates (see docs/ARCHITECTURE.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::{none, root};
 
-/// The workspace crates that each crate may depend on, apart from [`TEST_TOOLS`]. The prefix `hay-` is omitted.
+/// The workspace crates that each crate may depend on, apart from [`TEST_TOOLS`]. The prefix `hay-` is
+/// omitted.
 const ARROWS: &[(&str, &str)] = &[
     ("common", ""),
     ("blocking", "common"),
@@ -55,7 +56,8 @@ fn all_dependencies() -> BTreeMap<String, BTreeSet<(String, String)>> {
     all(&metadata["packages"]).into_iter().map(named).collect()
 }
 
-/// Dependencies within the workspace, with their kinds. One that is both `dev` and `normal` counts as `normal`.
+/// Dependencies within the workspace, with their kinds. One that is both `dev` and `normal` counts as
+/// `normal`.
 fn dependencies() -> BTreeMap<String, BTreeMap<String, String>> {
     let own = |all: BTreeSet<(String, String)>| all.into_iter().filter(|(name, _)| name.starts_with("hay-"));
     all_dependencies().into_iter().map(|(name, all)| (name, own(all).collect())).collect()
@@ -118,7 +120,7 @@ fn rules_nobody_needs_the_simulation() {
         if others.contains_key("hay-simulation") {
             wrong.push(name.clone());
         }
-        // What it needs must not become a part of anything that runs.
+        // The simulation may have only dev-dependencies, so that nothing in it is built into the product.
         if name == "hay-simulation" {
             let built = others.iter().filter(|(_, kind)| *kind != "dev");
             wrong.extend(built.map(|(other, kind)| format!("hay-simulation → {other} ({kind})")));
@@ -139,7 +141,7 @@ fn rules_what_is_for_tests_is_for_tests_alone() {
 
 #[test]
 fn rules_the_tests_do_not_link_the_services() {
-    // They drive the real binary: linking RocksDB a second time would bring nothing.
+    // The tests drive the real binary, so linking RocksDB a second time would gain nothing.
     let linked: Vec<String> = dependencies()["hay-e2e"].keys().cloned().collect();
     assert_eq!(linked, ["hay-client", "hay-common", "hay-features", "hay-proto", "hay-real-postgres"]);
 }

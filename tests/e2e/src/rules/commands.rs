@@ -1,4 +1,4 @@
-//! The documents name commands, files and routes that exist.
+//! Checks that the commands, links, metrics and tests named in the documentation exist.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ fn documents() -> Vec<PathBuf> {
     files().into_iter().filter(|p| p.extension().is_some_and(|e| e == "md")).collect()
 }
 
-/// The words that follow `command` wherever it begins a line of code or a span of it.
+/// Collects the word after `command` wherever it starts an indented code line or a code span.
 fn after(text: &str, command: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let spans = text.split('`').skip(1).step_by(2).filter(|span| !span.contains('\n'));
@@ -55,7 +55,7 @@ fn rules_hay_commands_of_the_readme_exist() {
     let named = after(&text, "hay");
     assert!(named.len() > 5, "{named:?}");
     for command in named {
-        // What is no name of a command says something else.
+        // Skip words that are not command names, such as flags.
         if command.starts_with(|c: char| c.is_ascii_lowercase()) {
             hay(&["help", &command], &[]).ok();
         }
@@ -84,7 +84,7 @@ fn rules_links_between_documents_lead_somewhere() {
     none(broken, "links that lead nowhere");
 }
 
-/// Whether a page has a heading that links name so.
+/// Whether the page has a heading with the anchor `section`.
 fn has_section(text: &str, section: &str) -> bool {
     let named = |heading: &str| {
         let kept = heading.trim_start_matches('#').trim().to_lowercase();
@@ -129,7 +129,7 @@ fn rules_tests_that_are_named_exist() {
             missing.push(name.to_owned());
         }
     }
-    // Other crates' tests stand there by their names alone, which are sentences.
+    // Tests of other crates appear as bare names, recognizable by their many underscores.
     for name in text.split('`').skip(1).step_by(2) {
         let is_name = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
         if is_name && name.matches('_').count() > 3 {

@@ -1,4 +1,4 @@
-//! The rules that the source tree keeps: each is a test, so that none is forgotten.
+//! The conventions of the source tree, each enforced by a test.
 
 mod arrows;
 mod commands;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::harness::root;
 
-/// All files of the tree but what is built, fetched or stored, with paths relative to the root.
+/// Lists all files relative to the root, excluding build output, caches and data directories.
 fn files() -> Vec<PathBuf> {
     const LEFT_OUT: &[&str] = &["target", ".git", ".cache", "data", "cluster"];
     let root = root();
@@ -37,16 +37,16 @@ fn read(relative: &Path) -> String {
 /// The attributes of a module that only tests use.
 const TEST_ONLY: [&str; 2] = ["#[cfg(test)]", r#"#[cfg(any(test, feature = "testing"))]"#];
 
-/// A Rust file.
+/// A Rust source file.
 struct Source {
     path: PathBuf,
     text: String,
-    /// It holds nothing but tests and what they need: its module is declared under `#[cfg(test)]`.
+    /// Whether the file contains only test code, because its module is declared under `#[cfg(test)]`.
     tests_only: bool,
 }
 
 impl Source {
-    /// What is not for tests.
+    /// The file's non-test code.
     fn code(&self) -> String {
         if self.tests_only { String::new() } else { without_tests(&self.text) }
     }
@@ -71,7 +71,7 @@ fn sources() -> Vec<Source> {
     texts.into_iter().map(|(path, text)| Source { tests_only: of_tests(&path), path, text }).collect()
 }
 
-/// The modules in files of their own that `path` declares under `#[cfg(test)]`, as paths without `.rs`.
+/// Returns the out-of-line modules that `path` declares under `#[cfg(test)]`, as paths without `.rs`.
 fn test_modules(path: &Path, text: &str) -> Vec<PathBuf> {
     let is_root = ["mod.rs", "lib.rs", "main.rs"].iter().any(|name| path.ends_with(name));
     let base = if is_root {
@@ -87,7 +87,7 @@ fn test_modules(path: &Path, text: &str) -> Vec<PathBuf> {
     declared.collect()
 }
 
-/// What stands outside of `#[cfg(test)] mod … { … }`.
+/// Returns the text without its `#[cfg(test)] mod … { … }` blocks.
 fn without_tests(text: &str) -> String {
     let mut kept = String::new();
     let mut lines = text.lines().peekable();
@@ -110,7 +110,7 @@ fn without_tests(text: &str) -> String {
     kept
 }
 
-/// Fails with all that was found, one a line.
+/// Asserts that `found` is empty, listing its items one per line otherwise.
 #[track_caller]
 fn none(found: Vec<String>, what: &str) {
     assert!(found.is_empty(), "{what}:\n  {}", found.join("\n  "));

@@ -1,4 +1,4 @@
-//! Rules of the Rust sources.
+//! Rules for the Rust sources.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ const LINES_MAX: usize = 600;
 #[test]
 fn rules_no_file_has_more_than_600_lines_without_its_tests() {
     let long = sources().into_iter().filter_map(|source| {
-        // Tests may be long, but not without an end.
+        // Test files may be twice as long.
         let lines =
             if source.tests_only { source.text.lines().count() / 2 } else { source.code().lines().count() };
         (lines > LINES_MAX).then(|| format!("{}: {lines}", source.path.display()))
@@ -30,7 +30,7 @@ fn rules_an_exception_from_a_lint_has_a_reason() {
     for source in sources() {
         let (path, text) = (&source.path, source.code());
         for (at, _) in text.match_indices("#[allow(").chain(text.match_indices("#![allow(")) {
-            // An `expect` tells when it is no longer needed; an `allow` stays for ever.
+            // An `expect` warns when it is no longer needed, whereas an `allow` never does.
             let inside = &text[at..text[at..].find(']').map_or(text.len(), |end| at + end)];
             if !inside.contains("reason") {
                 found.push(format!("{}: {inside}]", path.display()));
@@ -48,7 +48,7 @@ fn rules_an_exception_from_a_lint_has_a_reason() {
 
 #[test]
 fn rules_unsafe_stands_nowhere_without_leave() {
-    // A file that needs it says so with `#[expect(unsafe_code, reason = …)]`, and is named here.
+    // A file that needs it must have `#[expect(unsafe_code, reason = …)]` and be listed here.
     const ALLOWED: &[&str] = &[
         "crates/server/src/allocator.rs",
         "crates/common/src/checksum/folded.rs",
@@ -64,7 +64,7 @@ fn rules_unsafe_stands_nowhere_without_leave() {
             let code = line.split("//").next().unwrap_or("");
             let keyword =
                 ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern"].iter().any(|k| code.contains(k));
-            // This file's own words.
+            // This file contains the keywords as strings.
             if keyword && !path.ends_with("rules/sources.rs") {
                 found.push(format!("{}:{}", path.display(), number + 1));
             }
@@ -75,9 +75,9 @@ fn rules_unsafe_stands_nowhere_without_leave() {
 
 #[test]
 fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
-    // What runs in the simulation must have no thread of its own there: `hay-blocking` decides it.
+    // Simulated code must not start its own threads; it must go through `hay-blocking`.
     const SIMULATED: &[&str] = &["crates/consensus", "master", "volume-server", "crates/client"];
-    // The appender asks the disk itself. Snapshots are files of the machine's own and are not simulated.
+    // The appender checks the kind of disk itself. Snapshots use real files and are not simulated.
     const ALLOWED: &[&str] = &[
         "volume-server/src/store/appender.rs",
         "crates/consensus/src/transfer/receive.rs",
@@ -169,7 +169,7 @@ fn rules_each_crate_documents_its_limits_in_one_file() {
 
 #[test]
 fn rules_time_and_randomness_are_passed_in() {
-    // Clippy denies the calls; this finds the exceptions from it.
+    // Clippy denies these calls. This test finds code that suppresses the lint.
     const ENTRIES: &[&str] = &["crates/common/src/clock.rs", "crates/common/src/random.rs"];
     let mut found = Vec::new();
     for source in sources() {

@@ -1,16 +1,16 @@
-//! Rules of every text file of the tree.
+//! Rules for all text files in the tree.
 
 use std::path::{Path, PathBuf};
 
 use super::{files, none, read, root};
 use crate::harness::sha256_hex;
 
-/// Whether others wrote it.
+/// Whether the file is third-party code.
 fn is_theirs(path: &Path) -> bool {
     path.iter().any(|part| part == "third-party")
 }
 
-/// All files of ours that are text, with their lines.
+/// Returns the path and content of each first-party text file.
 fn texts() -> Vec<(PathBuf, String)> {
     let readable = |path: PathBuf| {
         let text = String::from_utf8(std::fs::read(root().join(&path)).unwrap()).ok()?;
@@ -19,7 +19,8 @@ fn texts() -> Vec<(PathBuf, String)> {
     files().into_iter().filter(|path| !is_theirs(path)).filter_map(readable).collect()
 }
 
-/// Lines that hold one of `words`, which are put together here so that this file does not hold them.
+/// Finds the lines that contain any of `words`. Callers assemble the words from fragments, so that this file
+/// does not match.
 fn lines_with(words: &[String], left_out: impl Fn(&PathBuf) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in texts() {

@@ -1,4 +1,4 @@
-//! `hay put` of large files, which goes on where it was interrupted; and `hay upload`.
+//! Resuming large uploads with `hay put`, and the `hay upload` commands.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::harness::{
 
 const CHUNK: usize = 8 * MIB;
 const BEGUN_WITHIN: Duration = Duration::from_secs(180);
-/// More than are sent at once.
+/// Bytes to wait for: more chunks than `hay put` sends concurrently.
 const COME: u64 = 6 * CHUNK as u64;
 
-/// Waits until much of the only upload has come.
+/// Waits until the only upload has received `COME` bytes.
 async fn much_has_come(api: &Api) {
     eventually_async("much of the file has come", BEGUN_WITHIN, || async {
         let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
@@ -37,7 +37,7 @@ async fn uploads_by_hay_put_go_on_after_either_side_was_killed() {
     let credentials = server.credentials();
     let put = || {
         let mut command = Command::new(hay_binary());
-        // So slowly that it is not done before anybody is killed.
+        // Throttle it, so that it does not finish before the kill.
         command.args(["put", "--bandwidth", "32MiB", file, "/large"]).env("HAY_CREDENTIALS", &credentials);
         command.env_remove("HAY_SERVER").env_remove("HAY_TOKEN");
         Running(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
@@ -87,7 +87,7 @@ async fn uploads_are_listed_resumed_and_given_up_by_command() {
     run(&api, &["upload", "abort", &id]).fails_naming(&["no such upload"]);
     assert_eq!(run(&api, &["upload", "list", "--json"]).ok().json()["uploads"], json!([]));
 
-    // What another key has begun counts against the same quota.
+    // An upload started by another key counts against the same quota, so the tenant can list and abort it.
     let admin = server.credentials();
     let create = ["key", "create", "uploads-commands", "second"];
     let token = hay(&create, &[("HAY_CREDENTIALS", admin.to_str().unwrap())]).ok().text();
@@ -99,7 +99,7 @@ async fn uploads_are_listed_resumed_and_given_up_by_command() {
     assert_eq!((&listed[0]["path"], all()), (&json!("another's"), json!([])));
 }
 
-/// Their ETags are made of the chunks that they came in, and not of 8 MiB each.
+/// The ETags of these files are computed from the uploaded chunks rather than from 8 MiB chunks.
 #[tokio::test]
 async fn uploads_in_chunks_of_any_size_are_verified_by_every_command() {
     let _server = shared_server();

@@ -1,5 +1,5 @@
-//! Connections that end at any byte of a request, or before its answer has come. Each protocol goes on in its own way, until the file is there: whole, never
-//! in parts, and nothing of all that broke off is left.
+//! Connections that break at any byte of a request, or before its response. Each protocol must resume until
+//! the file is complete, never expose a partial file, and leave nothing behind from interrupted requests.
 
 mod client;
 pub(super) mod left;
@@ -15,15 +15,16 @@ use serde_json::json;
 use crate::harness::{Pattern, RawAnswer, Server, Start, amount, cluster_turn, seed};
 use client::Client;
 
-/// Clients at once.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 16;
-/// The smallest chunk that an upload may have.
+/// The minimum chunk size of an upload.
 const CHUNK: usize = 1 << 18;
 
-/// Stores a file by requests that are cut.
+/// Uploads a file through requests that may be interrupted.
 type Upload = fn(&mut Client<'_>, &str, &[u8]);
 
-/// 1,000 connections are cut while files come so. `chunk`: what those are stored in, `most`: bytes of a file.
+/// Uploads files with `upload` while breaking `HAY_ROUNDS` connections. `chunk` is the files' stored chunk
+/// size, and `most` the maximum file size.
 async fn whatever_is_cut(upload: Upload, chunk: usize, most: usize) {
     let _turn = cluster_turn().await;
     let server = Server::start_with(Start {
@@ -35,7 +36,7 @@ async fn whatever_is_cut(upload: Upload, chunk: usize, most: usize) {
         let mut client = Client::new(&server, StdRng::seed_from_u64(seed ^ lane), cuts);
         let mut files = Vec::new();
         while client.cuts > 0 {
-            // Mostly small ones, and some of several chunks.
+            // Mostly small files, and some of several chunks.
             let size = match client.rng.random_ratio(1, 40) {
                 true => client.rng.random_range(most / 2..most),
                 false => client.rng.random_range(1..150_000),
@@ -57,7 +58,7 @@ async fn whatever_is_cut(upload: Upload, chunk: usize, most: usize) {
     left::nothing_but(&server, &files, chunk).await;
 }
 
-/// A PUT is sent again as a whole.
+/// Uploads by PUT, resending the entire body after each interruption.
 fn by_put(client: &mut Client<'_>, path: &str, file: &[u8]) {
     let key: u64 = client.rng.random();
     let head = format!("PUT /api/nfs/files/{path} HTTP/1.1\r\nIf-None-Match: *\r\nIdempotency-Key: {key:x}");
@@ -75,14 +76,14 @@ fn by_put(client: &mut Client<'_>, path: &str, file: &[u8]) {
     }
 }
 
-/// What was cut is never a success.
+/// Asserts that an interrupted request got no response or a 400.
 fn sent_in_part(answer: Option<&RawAnswer>) {
     if let Some(answer) = answer {
         assert_eq!(answer.status, 400, "{}", answer.text());
     }
 }
 
-/// Of numbered chunks those are sent that the server does not have.
+/// Uploads by numbered chunks, resending those that the server is missing.
 fn by_chunks(client: &mut Client<'_>, path: &str, file: &[u8]) {
     let key: u64 = client.rng.random();
     let begin = format!("POST /api/nfs/upload/init HTTP/1.1\r\nIf-None-Match: *\r\nIdempotency-Key: {key:x}");
@@ -119,15 +120,15 @@ fn by_chunks(client: &mut Client<'_>, path: &str, file: &[u8]) {
     client.ask(&format!("POST {at}/complete HTTP/1.1"), b"", 201);
 }
 
-/// How the standards say the same.
+/// The request syntax of a sequential upload protocol.
 struct Spoken {
-    /// The head that begins an upload of so many bytes to a path.
+    /// Builds the request head that starts an upload, given its path and size.
     begin: fn(&str, usize) -> String,
-    /// What stands in the head of all other requests.
+    /// A header for all later requests.
     always: &'static str,
-    /// The same of one that goes on.
+    /// Headers for requests that append data.
     goes_on: &'static str,
-    /// Whether an upload that begins with all of its bytes is complete.
+    /// Whether an initial request that carries all bytes completes the upload.
     ends_by_itself: bool,
 }
 
@@ -156,7 +157,7 @@ fn offset(answer: &RawAnswer) -> Option<usize> {
     answer.header("upload-offset")?.parse().ok()
 }
 
-/// The server says where it goes on.
+/// Uploads sequentially, resuming at the offset that the server reports.
 fn in_order(client: &mut Client<'_>, (path, file): (&str, &[u8]), spoken: &Spoken) {
     let (url, mut most) = begin(client, (path, file), spoken);
     let mut had = 0;
@@ -174,7 +175,7 @@ fn in_order(client: &mut Client<'_>, (path, file): (&str, &[u8]), spoken: &Spoke
         most = most.max(had + sent.bytes);
         client.may_be_there |= sent.is_whole;
         match sent.answer {
-            // What a cut request had sent was still being stored.
+            // The server was still storing the data of an interrupted request.
             Some(answer) if answer.status == 409 => {
                 assert!(offset(&answer).is_none_or(|at| at > had), "{path}: {answer:?}");
             }
@@ -191,8 +192,8 @@ fn in_order(client: &mut Client<'_>, (path, file): (&str, &[u8]), spoken: &Spoke
     }
 }
 
-/// Begins an upload, mostly with the first bytes. Gives its URL, and how many were sent. Where the answer is lost nobody knows of the upload, and another
-/// begins.
+/// Starts an upload, usually with some initial bytes. Returns its URL and the number of bytes sent. If the
+/// response is lost, abandons that upload and starts another.
 fn begin(client: &mut Client<'_>, (path, file): (&str, &[u8]), spoken: &Spoken) -> (String, usize) {
     loop {
         let first = &file[..client.rng.random_range(0..=file.len())];

@@ -1,4 +1,4 @@
-//! Uploads outlive every process.
+//! Resumable uploads survive the crash of any process.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use crate::harness::{Api, Cluster, Endpoint, Pattern, Raw, Shape, cluster_turn, 
 const CHUNK: usize = 8 * MIB;
 const TUS: (&str, &str) = ("tus-resumable", "1.0.0");
 
-/// Sends the first half of a body, and leaves it at that.
+/// Sends the first half of a body and leaves the connection open.
 fn half(gateway: &Endpoint, head: &str, body: &[u8]) -> Raw {
     let mut raw = Raw::connect(gateway.http).unwrap();
     let head = format!("{head}\r\nContent-Length: {}", body.len());
@@ -50,7 +50,7 @@ async fn uploads_outlive_every_process_and_go_on_by_another_gateway() {
     let answer = gateway.raw(&format!("{}\r\nContent-Length: 100", head(0)), &file[..100]).unwrap();
     assert_eq!(answer.header("upload-offset"), Some("100"), "{}", answer.text());
 
-    // Both die with a body of each kind half there, and one comes back.
+    // Kill both gateways, each in the middle of a body of one protocol, and restart one.
     let chunk = format!("PUT /api/nfs/upload/{id}/chunk/1 HTTP/1.1");
     let _open = (half(&gateway, &chunk, chunks[1]), half(&cluster.endpoint(1), &head(100), &file[100..]));
     for name in ["gateway-1", "gateway-2"] {
@@ -63,7 +63,7 @@ async fn uploads_outlive_every_process_and_go_on_by_another_gateway() {
     let had = offset(&two, &url).await;
     assert!((100..file.len()).contains(&had), "{had}");
 
-    // Then everything dies.
+    // Then kill all processes.
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_ready().await;

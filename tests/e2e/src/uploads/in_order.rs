@@ -1,4 +1,4 @@
-//! What both standards for uploads in order refuse, and what is left of it.
+//! Error cases of both sequential upload protocols, and the state that they leave.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use super::limits::{limit, nothing_is_held};
 use super::{MIB, tenant};
 use crate::harness::{Answer, Api, Pattern, seed, shared_server};
 
-/// Who speaks.
+/// A sequential upload protocol.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Standard {
     Tus,
@@ -19,7 +19,7 @@ use Standard::{Ietf, Tus};
 const BOTH: [Standard; 2] = [Tus, Ietf];
 
 impl Standard {
-    /// Begins an upload of `length` bytes, or of as many as will come.
+    /// Starts an upload of `length` bytes, or of unknown length.
     async fn begin(self, api: &Api, path: &str, length: Option<&str>, more: &[(&str, &str)]) -> Answer {
         let length = length.map(|length| ("upload-length", length));
         let (url, said) = match self {
@@ -35,7 +35,7 @@ impl Standard {
         api.send(Method::POST, &url, &headers, "").await
     }
 
-    /// Goes on; where `length` is known, to the end.
+    /// Appends `body` at `offset`. Passing `length` marks this as the last request.
     async fn go_on(self, api: &Api, url: &str, offset: &str, length: Option<&str>, body: &[u8]) -> Answer {
         let mut headers = match self {
             Tus => vec![("tus-resumable", "1.0.0"), ("content-type", "application/offset+octet-stream")],
@@ -127,7 +127,7 @@ async fn uploads_in_order_refuse_what_they_can_not_be() {
         let kept = standard.ask(&api, Method::HEAD, &url).await.ok();
         assert_eq!(kept.header("upload-offset"), Some("0"), "{standard:?}: nothing of all that was taken");
 
-        // To whoever has not begun it, it is not there.
+        // The upload is invisible to anyone who did not start it.
         let unknown = format!("{}{}", standard.place(), "0".repeat(32));
         let odd = format!("{}x", standard.place());
         for (api, url) in [(&other, &url), (&api, &unknown), (&api, &odd)] {
@@ -153,7 +153,7 @@ async fn uploads_in_order_wait_where_their_path_was_taken_meanwhile() {
         standard.go_on(&api, &url, "0", Some("3"), b"new").await.refused(412, "precondition_failed");
         assert_eq!(api.get("taken").await.body, "old");
         api.delete("taken").await.ok();
-        // What has come is there: whoever goes on with nothing more has the file.
+        // The received bytes were kept, so an empty request completes the upload.
         standard.go_on(&api, &url, "3", Some("3"), b"").await.ok();
         assert_eq!(api.get("taken").await.ok().body, "new", "{standard:?}");
         api.delete("taken").await.ok();

@@ -1,4 +1,4 @@
-//! A large file on its way through gateways that are killed again and again, and its client with them: up, and down.
+//! Uploads and downloads a large file while the gateways and the client are killed repeatedly.
 
 use std::fs::File;
 use std::io::Write;
@@ -21,22 +21,23 @@ use crate::harness::{
 };
 
 const CHUNK: u64 = 8 << 20;
-/// For each part of the way, on a disk that others use too.
+/// Timeout for each stage of the transfer, on a shared disk.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(600);
-/// Whoever uses `hay` tries as often, and no more.
+/// Maximum number of times that the command is started.
 const STARTS_MAX: u32 = 100;
 
-/// Bytes between clients and gateways.
+/// The traffic between clients and gateways.
 #[derive(Default)]
 struct Passed {
     there: Flow,
     back: Flow,
 }
 
-/// Those that go one way.
+/// The traffic in one direction.
 struct Flow {
     bytes: AtomicU64,
-    /// When so many have passed the others wait: however fast they come, a gateway dies before the file is through.
+    /// Traffic pauses once `bytes` reaches this value, so that a gateway is killed before the transfer ends,
+    /// however fast it is.
     until: AtomicU64,
 }
 
@@ -46,7 +47,8 @@ impl Default for Flow {
     }
 }
 
-/// Opens a way to a gateway on which all is counted. Where nobody listens it ends at once.
+/// Starts a byte-counting proxy to a gateway and returns its URL. It closes connections immediately while the
+/// gateway is down.
 async fn way_to(gateway: SocketAddr, passed: Arc<Passed>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -81,7 +83,7 @@ async fn bring(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt +
     }
 }
 
-/// A command that is given again until it has succeeded.
+/// A command that is rerun until it succeeds.
 struct Persistent {
     args: Vec<String>,
     environment: [(&'static str, String); 2],
@@ -109,7 +111,7 @@ impl Persistent {
         let _ = self.child.wait();
     }
 
-    /// Whether it has done it.
+    /// Whether the command has succeeded. Restarts it if it has failed.
     fn is_done(&mut self) -> bool {
         match self.child.try_wait().unwrap() {
             Some(status) if status.success() => true,
@@ -135,8 +137,9 @@ fn launch(args: &[String], environment: &[(&'static str, String)], log: &Path) -
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap()
 }
 
-/// Has a command go on while gateways die, one, the other, or both, and now and then the command itself; in the end all at once. `flow`: the bytes of the file
-/// that pass. `helped`: the file of which somebody else sends a chunk where one gateway is left.
+/// Drives a command to completion while killing one or both gateways, and sometimes the command too. The last
+/// round kills all of them. `flow` counts the file's traffic. If `helped` is set, another client uploads a
+/// chunk of that file whenever one gateway survives.
 async fn goes_on(
     cluster: &mut Cluster,
     mut command: Persistent,
@@ -188,7 +191,7 @@ async fn goes_on(
     assert!(last < bytes / 8 * 7, "it began anew: {last} of {bytes} bytes came after the last death");
 }
 
-/// Goes on with the upload that is under way, without `hay`: with the last chunk that is missing.
+/// Sends the last missing chunk of the upload in progress, without using `hay`.
 async fn help(api: &Api, file: Pattern) {
     let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
     let id =

@@ -1,4 +1,4 @@
-//! Quotas, and what nobody goes on with.
+//! Quotas for resumable uploads, and the expiry of abandoned ones.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ async fn uploads_that_meet_the_quota_keep_what_has_come() {
     assert!(api.get("large").await.ok().body == file);
     nothing_is_held(&api).await;
 
-    // What is given up makes room for others.
+    // Aborting an upload frees its share of the quota.
     limit("uploads-quota", 4 * MIB);
     let id = begin(&api, "second", (MIB, MIB)).await;
     send(&api, &id, 0, &file[5..MIB + 5]).await.ok();
@@ -71,7 +71,7 @@ async fn uploads_that_nobody_goes_on_with_are_forgotten() {
     let begun =
         init(&api, &json!({ "path": "late", "total_size": 2 * MIB, "chunk_size": MIB, "ttl": 1 })).await;
     let id = begun.ok().json()["upload_id"].as_str().unwrap().to_owned();
-    // It may be over already, on a machine that is busy.
+    // On a busy machine the upload may already have expired.
     let sent = send(&api, &id, 0, &vec![7; MIB]).await;
     assert!(matches!(sent.status, 204 | 404), "{}", sent.text());
     eventually_async("the upload is over", GIVEN_BACK_WITHIN, || async {

@@ -1,4 +1,5 @@
-//! An upload of as many chunks as a file may have. Their records are made here, of one content that is really stored: 8 TiB are on no disk of ours.
+//! An upload with the maximum number of chunks. Since no test disk holds 8 TiB, the test stores one content
+//! and creates the other chunk records directly.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,20 +24,21 @@ use crate::harness::{
 
 const SMALL: Shape =
     Shape { masters: 1, volume_servers: 1, filers: 1, gateways: 1, replicas: 1, on_postgres: false };
-/// Six times the 5 s that are asked for. What it took is printed.
+/// Six times the required 5 s. The actual time is printed.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(30);
-/// Six times the 100 ms.
+/// Six times the required 100 ms.
 const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(600);
-/// What others wait at most meanwhile.
+/// Maximum latency for another tenant in the meantime.
 const OTHERS_WITHIN: Duration = Duration::from_secs(10);
-/// Times say something only where a test has the machine alone. Elsewhere what takes so long hangs.
+/// The timeout outside soak runs, where the machine is shared and only a hang counts as a failure.
 const HANGS_AFTER: Duration = Duration::from_secs(300);
-/// The other tenant's small file.
+/// The reference held by the other tenant's small file.
 const OF_OTHERS: u64 = 1;
-/// Records that are made side by side.
+/// Number of chunk records created concurrently.
 const AT_ONCE: usize = 256;
 
-/// Has an upload take the same content as each of these chunks, as a gateway does with what clients send.
+/// Adds the same content to an upload as each of the chunks in `numbers`, calling the filer as a gateway
+/// would.
 async fn give(filer: &FilerClient, caller: Caller, upload: UploadId, (chunk, numbers): (Chunk, Range<u64>)) {
     let session = filer.session().await.unwrap();
     let one = |number| {
@@ -52,7 +54,7 @@ fn or_hangs(within: Duration) -> Duration {
     if soaking() { within } else { HANGS_AFTER }
 }
 
-/// Reads one byte of a file, and says how long that took.
+/// Reads one byte of a file, and returns it with the latency.
 async fn byte_at(api: &Api, path: &str, offset: u64) -> (u8, Duration) {
     let watch = Stopwatch::start();
     let range = format!("bytes={offset}-{offset}");
@@ -62,7 +64,7 @@ async fn byte_at(api: &Api, path: &str, offset: u64) -> (u8, Duration) {
     (read.body[0], watch.elapsed())
 }
 
-/// Stores and reads small files of another tenant until the `end`. Gives the longest time that one took.
+/// Writes and reads a small file as another tenant until `end` is set. Returns the maximum latency.
 async fn others(api: Api, end: Arc<AtomicBool>) -> Duration {
     let mut longest = Duration::ZERO;
     while !end.load(Ordering::Relaxed) {
@@ -77,7 +79,7 @@ async fn others(api: Api, end: Arc<AtomicBool>) -> Duration {
     longest
 }
 
-/// Waits until the tenants have so many references to contents.
+/// Waits until the filer's total number of content references is `wanted`.
 async fn references(cluster: &mut Cluster, wanted: u64) {
     let filer = Api::new(&format!("http://{}", cluster.process("filer-1").operations), None);
     eventually_async("what is equal is counted once", Duration::from_secs(600), || async {
@@ -128,7 +130,7 @@ async fn uploads_of_very_many_chunks_are_complete_soon() {
     (0..count).for_each(|_| root.push(chunk));
     assert_eq!(done.etag(), format!("\"{}\"", root.finish().unwrap()));
 
-    // The filer dies while it finds out that all leaves are the same.
+    // Kill the filer while it deduplicates the identical manifest leaves.
     cluster.process("filer-1").kill();
     cluster.start_one("filer-1");
     cluster.wait_ready().await;

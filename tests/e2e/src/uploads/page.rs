@@ -1,4 +1,4 @@
-//! The page on which people upload files, in a real browser.
+//! The upload page, tested in a real browser.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::harness::{
     Api, Browser, Pattern, Server, Start, cluster_turn, eventually_async, free_address, seed, shared_server,
 };
 
-/// Text that would break out of a page that takes names for HTML.
+/// A file name that would inject markup if the page treated names as HTML.
 const STRANGE: &str = "Grüße 世界 <b>&amp;'\".txt";
 
 fn file(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
@@ -20,11 +20,11 @@ fn file(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
     path
 }
 
-/// Into which folder files go, and whose they are then.
+/// A script that returns the page's destination folder and tenant.
 const WHERE: &str =
     "return `${document.getElementById('folder').value}: ${document.getElementById('whose').textContent}`";
 
-/// Waits until the list shows so many files in a state.
+/// Waits until the list shows `count` files in `state`.
 async fn shows(browser: &Browser, count: usize, state: &str) {
     browser.until(&format!("return document.querySelectorAll('#list .{state}').length === {count}")).await;
 }
@@ -45,14 +45,14 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
     let why = refused["error"]["message"].as_str().unwrap().to_lowercase();
     assert!(told.as_str().unwrap().to_lowercase().contains(&why), "{told} instead of {why}");
 
-    // The token comes in the address, and does not stay there, nor anywhere else than in this tab.
+    // A token passed in the URL is removed from it and stored only for this tab.
     let token = api.token().unwrap();
     browser.open(&format!("{page}#token={token}&path=/in/the%20page")).await;
     browser.until("return !document.getElementById('room').hidden").await;
     assert_eq!(browser.run("return location.href").await, page.as_str());
     assert_eq!(browser.run("return JSON.stringify(localStorage)").await, "{}");
 
-    // Another link changes nothing unless somebody says so: anybody can make one.
+    // Since anyone can craft a link, another one takes effect only after confirmation.
     let other = tenant("page-other");
     let link = format!("{page}#token={}&path=/theirs", other.token().unwrap());
     for (button, folder, whose) in
@@ -66,7 +66,7 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
         browser.until(&format!("return document.getElementById('whose').textContent === '{whose}'")).await;
         assert_eq!(browser.run(WHERE).await, format!("{folder}: {whose}"));
     }
-    // Nor does it have files go elsewhere by a folder alone.
+    // A link that changes only the folder needs confirmation too.
     browser.open(&format!("{page}#path=/tenant:page/in")).await;
     browser.until("return !document.getElementById('offer').hidden").await;
     assert_eq!(browser.run(WHERE).await, "/theirs: tenant page-other");
@@ -101,7 +101,7 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
         ("1".into(), "2".into())
     );
 
-    // What is there already stays until somebody says otherwise.
+    // An existing file is replaced only after confirmation.
     let other = file(dir.path(), "empty", b"not any more");
     for (button, then) in [("Skip", ""), ("Replace", "not any more")] {
         browser.choose("#files", &[&other]).await;
@@ -115,7 +115,7 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
         assert_eq!(get("empty").await.text(), then);
     }
 
-    // What is on its way to one tenant does not go on to another.
+    // An upload in progress does not continue into another tenant.
     browser.send_at_most(1 << 16).await;
     browser.choose("#files", &[&file(dir.path(), "slow", &large.bytes())]).await;
     shows(&browser, 1, "running").await;
@@ -129,14 +129,14 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
     assert!(log.iter().any(|line| line.contains("401")), "the log tells of the wrong token: {log:?}");
     let broken = |log: &[String]| log.iter().any(|line| line.contains("Content Security Policy"));
     assert!(!broken(&log), "{log:?}");
-    // It would tell.
+    // Check that a violation of the policy would have been logged.
     let script = "const script = document.createElement('script'); script.textContent = 'window.ran = true';
                   document.head.append(script); return window.ran === true";
     assert_eq!(browser.run(script).await, false, "a script in line runs");
     assert!(broken(&browser.log().await));
 }
 
-/// Where the page has kept its only unfinished upload, once that has so many bytes on the server.
+/// Waits until the page's only unfinished upload has `bytes` on the server, and returns its URL path.
 async fn arrived(browser: &Browser, api: &Api, bytes: usize) -> String {
     let kept =
         "const kept = Object.values(localStorage); return kept.length === 1 && JSON.parse(kept[0]).uploadUrl";
@@ -167,9 +167,9 @@ async fn uploads_by_the_page_go_on_after_a_kill_and_in_a_page_that_is_loaded_ane
     browser.choose("#files", &[&path]).await;
     let upload = arrived(&browser, &api, 8 * MIB).await;
     server.kill();
-    // It says so, and goes on by itself.
+    // The page shows the interruption and resumes automatically.
     shows(&browser, 1, "held").await;
-    // So slowly that it is not done before it is paused.
+    // Throttle it, so that it does not finish before it is paused.
     browser.send_at_most(1 << 18).await;
     server.restart();
     browser.until("return document.querySelector('#list .running:not(.held)') !== null").await;

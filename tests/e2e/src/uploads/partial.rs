@@ -1,4 +1,4 @@
-//! Resumable uploads as the IETF's draft has them.
+//! Resumable uploads according to the IETF draft.
 
 use reqwest::Method;
 
@@ -22,7 +22,7 @@ async fn append(api: &Api, url: &str, offset: usize, headers: &[(&str, &str)], b
     api.send(Method::PATCH, url, &all.concat(), body.to_vec()).await
 }
 
-/// What a HEAD says: whether it is complete, and how much has come.
+/// Returns the completion flag and the offset that a HEAD request reports.
 async fn state(api: &Api, url: &str) -> (String, usize) {
     let answer = api.send(Method::HEAD, url, &[], "").await.ok();
     let header = |name| answer.header(name).unwrap_or_else(|| panic!("no {name}: {answer:?}")).to_owned();
@@ -63,7 +63,7 @@ async fn uploads_as_the_ietf_has_them_become_files() {
 async fn uploads_as_the_ietf_has_them_may_begin_with_a_put() {
     let server = shared_server();
     let api = server.api();
-    // A whole file, by a client that would have gone on.
+    // A complete file in one request, from a client that supports resuming.
     let whole = api.put_with("partial/whole", &[LAST], "hello").await.ok();
     assert_eq!(whole.header("upload-complete"), Some("?1"));
     let first = api.put_with("partial/part", &[MORE, ("upload-length", "11")], "hello ").await;
@@ -76,12 +76,12 @@ async fn uploads_as_the_ietf_has_them_may_begin_with_a_put() {
     let unnamed = api.send(Method::PATCH, url, &[LAST, ("upload-offset", "6")], "world").await;
     unnamed.refused(415, "invalid_argument");
     assert_eq!(append(&api, url, 6, &[MORE], b"world").await.status, 204);
-    // That this was all is said with nothing more.
+    // An empty request completes the upload.
     assert_eq!(append(&api, url, 11, &[LAST], b"").await.status, 201);
     assert_eq!(append(&api, url, 11, &[LAST], b"").await.status, 201, "whoever missed the answer hears it");
     assert_eq!(api.get("partial/part").await.ok().body, "hello world");
 
-    // SHA-256 of nothing.
+    // The SHA-256 of an empty body.
     let wrong = ("content-digest", "sha-256=:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=:");
     let damaged = announce(&api, "partial/damaged", &[wrong], b"hello").await;
     assert_eq!(damaged.header("upload-offset"), Some("0"), "it is sent again");

@@ -1,4 +1,4 @@
-//! Numbered chunks, as the requirements have them.
+//! Uploads by numbered chunks, as specified in the requirements.
 
 use futures::future::join_all;
 use reqwest::Method;
@@ -16,7 +16,7 @@ async fn uploads_in_any_order_become_the_file_that_a_put_makes() {
     let file = Pattern::new(seed(), (4 * CHUNK + 5) as u64).bytes();
     let chunks: Vec<&[u8]> = file.chunks(CHUNK).collect();
     let id = begin(&api, "/uploads/any-order", (file.len(), CHUNK)).await;
-    // The last first, and something else in the place of another.
+    // Send the last chunk first, and wrong data for another chunk.
     send(&api, &id, 4, chunks[4]).await.ok();
     send(&api, &id, 2, chunks[0]).await.ok();
     let now = told(&api, &id).await.ok().json();
@@ -40,7 +40,7 @@ async fn uploads_in_any_order_become_the_file_that_a_put_makes() {
         chunks.iter().map(|chunk| json!(sha256_hex(chunk))).collect::<Vec<_>>().iter().collect::<Vec<_>>()
     );
 
-    // Whoever completes it, at once or later, has the same answer.
+    // Concurrent and repeated completions all get the same response.
     let at_once = join_all((0..4).map(|_| complete(&api, &id))).await;
     let (first, again) = (&at_once[0], complete(&api, &id).await);
     assert_eq!(first.status, 201, "{}", first.text());
@@ -67,7 +67,7 @@ async fn uploads_may_have_chunks_of_other_sizes_and_say_their_own_later() {
     for (chunk, size) in [(MIB / 4, 5 * MIB / 4 + 1), (20 * MIB, 45 * MIB), (64 * MIB, 3)] {
         let file = Pattern::new(seed, size as u64).bytes();
         let path = format!("uploads/by-{chunk}");
-        // How many there are is seen by what has come.
+        // No total size is declared, so the received chunks determine it.
         let wanted = json!({
             "path": path, "chunk_size": chunk, "sha256": sha256_hex(&file),
             "content_type": "video/mp4", "metadata": { "Made-By": "a camera" },
@@ -139,7 +139,7 @@ async fn uploads_refuse_what_they_can_not_be() {
     refused.refused(400, "digest_mismatch");
     assert_eq!(told(&api, &id).await.ok().json()["received"], json!([]), "nothing of all that was taken");
 
-    // Who has not begun it does not learn that it is there.
+    // A caller that did not start the upload cannot detect it.
     let unknown = "0".repeat(32);
     for (api, id) in [(&other, &id), (&api, &unknown), (&api, &"x".to_owned())] {
         told(api, id).await.refused(404, "not_found");
@@ -150,7 +150,7 @@ async fn uploads_refuse_what_they_can_not_be() {
     assert_eq!(abort(&api, &id).await.status, 204);
     send(&api, &id, 1, b"12345").await.refused(404, "not_found");
 
-    // The path is taken meanwhile: what has come stays.
+    // If the path is taken in the meantime, the received chunks are kept.
     let begun = api.send(Method::POST, "/api/nfs/upload/init", &only_new, wanted("uploads/taken")).await.ok();
     let id = begun.json()["upload_id"].as_str().unwrap().to_owned();
     send(&api, &id, 0, b"new").await.ok();
@@ -183,7 +183,7 @@ async fn uploads_go_where_another_tenant_lets_one_store() {
         let listed = api.send(Method::GET, &of(path), &[], "").await.ok().json();
         assert_eq!(listed["uploads"], json!([]), "neither into one's own tree, nor another's");
     }
-    // What was granted is asked for at the end once more.
+    // The permission is checked again at completion.
     super::run(&owner, &["permission", "revoke", "/inbox", "--to", "uploads-friend"]).ok();
     complete(&friend, &id).await.refused(404, "not_found");
     super::run(&owner, &grant).ok();

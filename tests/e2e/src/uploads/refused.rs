@@ -1,4 +1,4 @@
-//! What was refused is nowhere: not even in a volume, where only a comparison with the records would find it.
+//! Refused uploads leave nothing behind, not even orphan needles in a volume.
 
 use futures::future::join_all;
 use reqwest::{Body, Method};
@@ -24,7 +24,7 @@ async fn uploads_that_are_refused_leave_nothing_in_any_volume() {
     };
     api.put("cut/kept", "x").await.ok();
 
-    // Another digest, which is known only when all has come.
+    // A wrong digest, which is detected only at the end of the body.
     let other = sha256_hex(b"other");
     let wrong = [("x-haystore-sha256", other.as_str())];
     for size in [100_000, CHUNK, 2 * CHUNK + 5] {
@@ -38,7 +38,7 @@ async fn uploads_that_are_refused_leave_nothing_in_any_volume() {
     let refused = api.send(Method::PUT, &chunk, &wrong, file(CHUNK).bytes()).await;
     refused.refused(400, "digest_mismatch");
 
-    // More than there is room for, of which the server hears only as it comes.
+    // Uploads without a declared length that exceed the quota midway.
     let credentials = server.credentials();
     let quota = ["tenant", "quota", "default", "--bytes", "12000000"];
     hay(&quota, &[("HAY_CREDENTIALS", credentials.to_str().unwrap())]).ok();
@@ -51,7 +51,7 @@ async fn uploads_that_are_refused_leave_nothing_in_any_volume() {
     send(&api, open, 0, &file(CHUNK).bytes()).await.ok();
     send(&api, open, 1, &file(CHUNK).bytes()).await.refused(413, "quota_exceeded");
 
-    // Conditions that end while the bytes come, for several at once.
+    // Concurrent writes whose precondition becomes false while their bodies arrive.
     let puts = (0..8).map(|_| {
         let (api, body) = (&api, file(300_000).bytes());
         async move { api.put_with("cut/one", &[("if-none-match", "*")], body).await.status }

@@ -1,4 +1,4 @@
-//! tus 1.0 with its extensions, by hand and by a public client.
+//! tus 1.0 and its extensions, tested with direct requests and with a public client.
 
 use std::process::Command;
 
@@ -21,7 +21,7 @@ async fn speak(api: &Api, method: Method, url: &str, headers: &[(&str, &str)], b
     answer
 }
 
-/// `Upload-Metadata` with a path.
+/// Builds an `Upload-Metadata` value for `path`.
 fn to(path: &str) -> String {
     format!("path {},filetype {}", STANDARD.encode(path), STANDARD.encode("text/plain"))
 }
@@ -57,7 +57,7 @@ async fn uploads_by_tus_have_all_of_its_extensions() {
         "it speaks another version"
     );
 
-    // With the creation; with a length that is said later; by a client that knows two methods.
+    // Covers creation with data, a deferred length, and method override for clients limited to GET and POST.
     create(&api, &[BYTES, ("upload-length", "5"), ("upload-metadata", &to("tus/at-once"))], b"hello").await;
     let stored = api.get("tus/at-once").await.ok();
     assert_eq!((stored.text().as_str(), stored.header("content-type")), ("hello", Some("text/plain")));
@@ -92,7 +92,7 @@ async fn uploads_by_tus_take_bytes_with_a_checksum_whole_or_not_at_all() {
     let url = create(&api, &[("upload-length", &length), ("upload-metadata", &metadata)], b"").await;
     let sha1 = |bytes: &[u8]| format!("sha1 {}", STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes)));
     let mut had = 0;
-    // Parts of a chunk, several chunks, and the end.
+    // Appends within a chunk, across several chunks, and up to the end.
     for part in [10, 3_000_000, 12 * MIB, 1, usize::MAX] {
         let rest = &file[had..];
         let part = &rest[..part.min(rest.len())];
@@ -146,7 +146,7 @@ async fn uploads_by_tus_of_very_many_small_parts_can_be_read() {
     const PART: usize = 200;
     let server = shared_server();
     let api = server.api();
-    // The filer names no more chunks at once.
+    // The filer returns at most `REFS_PER_ROW_MAX` chunks per lookup.
     let known = REFS_PER_ROW_MAX * PART;
     let file = Pattern::new(seed(), (known + 3 * PART) as u64).bytes();
     let mut urls = Vec::new();
@@ -158,7 +158,7 @@ async fn uploads_by_tus_of_very_many_small_parts_can_be_read() {
     let all = format!("final;{}", urls.join(" "));
     create(&api, &[("upload-concat", &all), ("upload-metadata", &to("tus/crumbs"))], b"").await;
     assert!(api.get("tus/crumbs").await.ok().body == file);
-    // The second begins in the last chunk that is known, and ends behind it.
+    // The second range starts in the last chunk of the first lookup and extends past it.
     let range = format!("bytes=0-9,{}-{}", known - 5, known + 4);
     let parts = api.get_with("tus/crumbs", &[("range", &range)]).await;
     let has = |part: &[u8]| parts.body.windows(part.len()).any(|bytes| bytes == part);

@@ -1,4 +1,4 @@
-//! A cluster of real processes on loopback, with a network between them that can be cut.
+//! A cluster of real processes on loopback, connected by a network that can inject faults.
 
 mod process;
 mod proxy;
@@ -27,14 +27,15 @@ use super::{Api, Endpoint, eventually, eventually_async, failure, free_address, 
 pub use process::Process;
 pub use proxy::{Link, Network, Way};
 
-/// A start of many processes on two cores and a slow disk, with elections and first volumes.
+/// Timeout for starting many processes on two cores and a slow disk, including elections and the first
+/// volumes.
 pub const START_WITHIN: Duration = Duration::from_secs(240);
 
-/// The file that names the filers' database, and what must be shown nowhere.
+/// The file with the URL of the filers' database. The password below must never appear in any output.
 const DATABASE_URL: &str = "postgres.url";
 pub const DATABASE_PASSWORD: &str = "a-password-that-nobody-prints";
 
-/// What a cluster is made of.
+/// The topology of a test cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
     pub masters: usize,
@@ -42,49 +43,50 @@ pub struct Shape {
     pub filers: usize,
     pub gateways: usize,
     pub replicas: usize,
-    /// Whether the filers keep their metadata in a PostgreSQL that they share, and form no group.
+    /// Whether the filers share a PostgreSQL database instead of forming a Raft group.
     pub on_postgres: bool,
 }
 
 impl Shape {
-    /// The one that most tests have: what it costs to start and run is paid by each of them.
+    /// The topology of most tests. Each of them pays its startup and running cost.
     pub const USUAL: Self =
         Self { masters: 3, volume_servers: 3, filers: 1, gateways: 2, replicas: 2, on_postgres: false };
 
-    /// For tests of filers, with no more of the rest than they need.
+    /// For tests of the filers, with as few other processes as possible.
     pub const FILERS: Self =
         Self { masters: 1, volume_servers: 1, filers: 3, gateways: 2, replicas: 1, on_postgres: false };
 }
 
-/// A running cluster. Everything that it started is killed when it is dropped.
+/// A running cluster. All its processes are killed on drop.
 pub struct Cluster {
     pub network: Network,
     processes: Vec<Process>,
     gateways: Vec<SocketAddr>,
     token: String,
-    /// The masters as their clients are given them.
+    /// The masters' advertised addresses.
     masters: Vec<String>,
-    /// The filers as theirs are.
+    /// The filers' advertised addresses.
     filers: Vec<String>,
-    /// The filers' database, where they share one.
+    /// The filers' shared database, if any.
     pub database: Option<Postgres>,
     dir: PathBuf,
     _temporary: tempfile::TempDir,
 }
 
-/// Where a process listens, and by which address it is called.
+/// A process's listen address, and the proxy address that others call.
 struct Place {
     listen: SocketAddr,
     called: SocketAddr,
 }
 
 impl Cluster {
-    /// Up and ready.
+    /// Starts a cluster and waits until it is ready.
     pub async fn start(shape: Shape) -> Self {
         Self::start_on(shape, None).await
     }
 
-    /// The same with the first volume server on a disk of its own: where that is, and how many bytes it leaves free there.
+    /// Like `start`. `first` puts the first volume server on its own disk, given as a path and a free-space
+    /// reserve.
     pub async fn start_on(shape: Shape, first: Option<(&Path, u64)>) -> Self {
         failure::remember_why();
         let temporary = tempfile::Builder::new().prefix("hay-cluster-").tempdir().unwrap();
@@ -93,7 +95,8 @@ impl Cluster {
         hay(&["cluster", "new-key", key.to_str().unwrap()], &[]).ok();
         let database = shape.on_postgres.then(|| Postgres::start(&[]));
         if let Some(database) = &database {
-            // A database that trusts its socket asks for no password; one is there to be looked for in the logs.
+            // The database trusts its socket and needs no password. This one exists so that tests can search
+            // the logs for it.
             let url = format!("{} password={DATABASE_PASSWORD}\n", database.url("postgres"));
             let file = File::options().create_new(true).write(true).mode(0o600).open(dir.join(DATABASE_URL));
             file.unwrap().write_all(url.as_bytes()).unwrap();
@@ -188,7 +191,7 @@ impl Cluster {
         cluster
     }
 
-    /// The administrator's token as a filer's directory has it.
+    /// Reads the administrator's token from a filer's directory.
     pub fn token_of(&self, filer: &str) -> Result<String, String> {
         let path = self.dir.join(filer).join("credentials.toml");
         let text = std::fs::read_to_string(path).map_err(|e| e.to_string())?;
@@ -196,7 +199,7 @@ impl Cluster {
         Ok(line.trim_matches('"').to_owned())
     }
 
-    /// Starts whatever does not run.
+    /// Starts all processes that are not running.
     pub fn start_all(&mut self) {
         for process in &mut self.processes {
             if !process.is_running() {
@@ -206,24 +209,24 @@ impl Cluster {
         }
     }
 
-    /// Starts one process that does not run.
+    /// Starts one process that is not running.
     pub fn start_one(&mut self, name: &str) {
         let pid = self.process(name).start();
         self.network.runs(name, pid);
     }
 
-    /// Where a process keeps everything.
+    /// The data directory of a process.
     pub fn directory(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// Removes the directory of a process that does not run.
+    /// Deletes the data directory of a stopped process.
     pub fn wipe(&mut self, name: &str) {
         assert!(!self.process(name).is_running(), "{name} runs");
         std::fs::remove_dir_all(self.dir.join(name)).unwrap();
     }
 
-    /// Waits until a process that was started says that it does its part.
+    /// Waits until a process reports that it is ready.
     pub async fn wait_up(&mut self, name: &str) {
         let api = Api::new(&format!("http://{}", self.process(name).operations), None);
         eventually_async(&format!("{name} is up"), START_WITHIN, || async {
@@ -234,7 +237,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until every gateway says that all can work.
+    /// Waits until every gateway reports that it is ready.
     pub async fn wait_ready(&mut self) {
         for n in 0..self.gateways.len() {
             let api = self.api(n);
@@ -250,8 +253,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until the filers have all that their leader has, the masters hear every volume server, and no volume is being made:
-    /// one that goes away then leaves enough of the others. Masters may lack some of their log.
+    /// Waits until the cluster can tolerate a failure: all filers have caught up with their leader, all
+    /// volume servers are alive, and no volume is being created. Masters may still lag.
     pub async fn wait_whole(&mut self) {
         self.wait_ready().await;
         let servers = self.names("volume-server").len();
@@ -266,7 +269,7 @@ impl Cluster {
         });
     }
 
-    /// A process by its name, as in `volume-server-2`.
+    /// Looks up a process by name, such as `volume-server-2`.
     pub fn process(&mut self, name: &str) -> &mut Process {
         self.processes
             .iter_mut()
@@ -274,18 +277,18 @@ impl Cluster {
             .unwrap_or_else(|| panic!("there is no {name}"))
     }
 
-    /// The names of all processes of a role, or of all.
+    /// The names of all processes of a role. An empty role matches all.
     pub fn names(&self, role: &str) -> Vec<String> {
         self.processes.iter().map(|p| p.name.clone()).filter(|name| name.starts_with(role)).collect()
     }
 
-    /// Kills everything at once.
+    /// Kills all processes at once.
     pub fn kill_all(&mut self) {
         self.processes.iter().filter(|p| p.is_running()).for_each(Process::kill_at_once);
         self.processes.iter_mut().for_each(Process::kill);
     }
 
-    /// Cuts a process off from all others, or only `there`: from those whose names begin so.
+    /// Applies `link` in both directions between a process and all others whose names start with `there`.
     pub fn cut_off(&self, name: &str, there: &str, link: Link) {
         for other in self.processes.iter().filter(|p| p.name.starts_with(there) && p.name != name) {
             self.network.set(name, &other.name, link);
@@ -293,7 +296,7 @@ impl Cluster {
         }
     }
 
-    /// A client of gateway number `n`, from 0; the numbers go round.
+    /// A client of gateway `n`, counting from 0 and wrapping around.
     pub fn api(&self, n: usize) -> Api {
         Api::new(&self.url(n), Some(&self.token))
     }
@@ -303,19 +306,19 @@ impl Cluster {
         (0..self.gateways.len()).map(|n| self.api(n)).collect()
     }
 
-    /// Gateway number `n` as a process.
+    /// The endpoint of gateway `n`.
     pub fn endpoint(&mut self, n: usize) -> Endpoint {
         let (http, token) = (self.gateways[n % self.gateways.len()], self.token.clone());
         let pid = self.process(&format!("gateway-{}", n % self.gateways.len() + 1)).pid();
         Endpoint { http, token, pid }
     }
 
-    /// Where others call the masters.
+    /// The masters' advertised addresses.
     pub fn masters(&self) -> &[String] {
         &self.masters
     }
 
-    /// What a gateway shows that has just started.
+    /// Creates the credentials of a newly started gateway.
     fn credentials(&self) -> (Credentials, SharedClock, SharedRandom) {
         let key = ClusterKey::load(&RealDisk, &self.dir.join("cluster.key")).unwrap().unwrap();
         let (clock, random) = (SystemClock::shared(), SystemRandom::shared().unwrap());
@@ -323,50 +326,50 @@ impl Cluster {
         (Credentials::new(Arc::new(key), peer, clock.clone()), clock, random)
     }
 
-    /// The filers as such a gateway sees them.
+    /// A filer client with a gateway's credentials.
     pub fn filer_client(&self) -> FilerClient {
         let (credentials, clock, random) = self.credentials();
         let members = Members::at(&self.filers).unwrap();
         FilerClient::patient(filers(members, &credentials, clock.clone(), random.clone()), clock, random)
     }
 
-    /// The masters likewise.
+    /// A master client with a gateway's credentials.
     pub fn master_client(&self) -> MasterClient {
         let (credentials, clock, random) = self.credentials();
         let members = Members::at(&self.masters).unwrap();
         MasterClient::start(masters(members, &credentials, clock.clone(), random.clone()), clock, random)
     }
 
-    /// … and the volume servers.
+    /// Volume server clients with a gateway's credentials.
     pub fn peers(&self) -> Peers {
         Peers::new(Some(self.credentials().0))
     }
 
-    /// The name of the master that others call by `address`.
+    /// The name of the master that advertises `address`.
     pub fn master_at(&self, address: &str) -> String {
         let number =
             self.masters.iter().position(|known| known == address).expect("a master of this cluster");
         format!("master-{}", number + 1)
     }
 
-    /// The name of the filer that others call by `address`.
+    /// The name of the filer that advertises `address`.
     pub fn filer_at(&self, address: &str) -> String {
         let number = self.filers.iter().position(|known| known == address).expect("a filer of this cluster");
         format!("filer-{}", number + 1)
     }
 
-    /// What `hay` needs to use any gateway.
+    /// The environment that lets `hay` use any of the gateways.
     pub fn environment(&self) -> [(&'static str, String); 2] {
         let urls: Vec<String> = (0..self.gateways.len()).map(|n| self.url(n)).collect();
         [("HAY_SERVER", urls.join(",")), ("HAY_TOKEN", self.token.clone())]
     }
 
-    /// The address of gateway number `n`.
+    /// The URL of gateway `n`.
     pub fn url(&self, n: usize) -> String {
         format!("http://{}", self.gateways[n % self.gateways.len()])
     }
 
-    /// What `hay cluster status --json` shows.
+    /// The output of `hay cluster status --json`.
     pub fn status(&self) -> Value {
         hay(&["--server", &self.url(0), "--token", &self.token, "--json", "cluster", "status"], &[])
             .ok()

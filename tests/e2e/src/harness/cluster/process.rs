@@ -1,4 +1,4 @@
-//! One role as a process: its command line, its life, its log.
+//! One server process of a test cluster: its command line, lifecycle and log.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -10,16 +10,16 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::{eventually, hay_binary};
 
-/// SHUTDOWN_GRACE, and what a slow disk takes.
+/// SHUTDOWN_GRACE plus an allowance for a slow disk.
 const STOP_WITHIN: Duration = Duration::from_secs(180);
 
-/// A process that can be ended and started again with the same command line.
+/// A process that can be stopped and restarted with the same command line.
 pub struct Process {
     pub name: String,
     args: Vec<String>,
-    /// Where it says how it is.
+    /// The address of its health and metrics endpoints.
     pub operations: SocketAddr,
-    /// By so many seconds its date is wrong, from its next start on.
+    /// The skew of its wall clock in seconds, applied at the next start.
     pub clock_ahead_s: i64,
     log: PathBuf,
     child: Option<Child>,
@@ -30,12 +30,12 @@ impl Process {
         Self { name: name.to_owned(), args, operations, clock_ahead_s: 0, log, child: None }
     }
 
-    /// Further arguments from its next start on.
+    /// Adds arguments, which take effect at the next start.
     pub fn give(&mut self, args: &[&str]) {
         self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
     }
 
-    /// Starts it; returns its process id.
+    /// Starts the process and returns its id.
     pub fn start(&mut self) -> u32 {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = || File::options().create(true).append(true).open(&self.log).unwrap();
@@ -66,7 +66,7 @@ impl Process {
         kill_process(self.pid(), signal).unwrap();
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
@@ -74,22 +74,22 @@ impl Process {
         }
     }
 
-    /// SIGKILL without waiting: for many at once.
+    /// Sends SIGKILL without waiting, so that many processes can be killed at once.
     pub fn kill_at_once(&self) {
         self.signal(Signal::KILL);
     }
 
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         let mut child = self.child.take().expect("it runs");
@@ -100,7 +100,7 @@ impl Process {
         })
     }
 
-    /// Fails the test when it has ended by itself.
+    /// Fails the test if the process has exited unexpectedly.
     pub fn check(&mut self) {
         let ended = self.child.as_mut().and_then(|child| child.try_wait().unwrap());
         if let Some(status) = ended {
@@ -108,13 +108,13 @@ impl Process {
         }
     }
 
-    /// Where it writes what it says.
+    /// The file that receives its stdout and stderr.
     pub fn log_file(&self) -> &Path {
         &self.log
     }
 }
 
-/// The environment in which a program is told another date, by libfaketime. What it measures spans with stays right.
+/// The environment that makes libfaketime skew a program's wall clock. The monotonic clock is unaffected.
 fn wrong_clock(ahead_s: i64) -> [(&'static str, String); 4] {
     let inside = std::fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path());
     let library = inside.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());

@@ -1,7 +1,7 @@
-//! The network between the processes of a cluster: a TCP proxy before every port, which knows who calls whom.
+//! The fault-injecting network of a test cluster: a TCP proxy in front of every port.
 //!
-//! A caller is known by its socket: the kernel says which process holds it. So all processes can use the same addresses,
-//! and each pair of them still has a link of its own.
+//! The proxy identifies a caller by asking the kernel which process owns its socket. All processes can
+//! therefore use the same addresses, while each pair still has its own link.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,26 +16,26 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Bytes that are moved at a time.
+/// Maximum bytes forwarded at a time.
 const PIECE: usize = 64 << 10;
-/// Pieces on their way in one direction of a connection.
+/// Maximum pieces in flight in one direction of a connection.
 const UNDER_WAY: usize = 128;
 
-/// What a link does to the bytes of one direction.
+/// The behaviour of one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Way {
-    /// They pass.
+    /// Bytes pass unhindered.
     #[default]
     Open,
-    /// They are held until the link is mended, as in a network that drops everything.
+    /// Bytes are held until the link is restored, as when a network drops all packets.
     Cut,
-    /// Everything comes later by so much, and as much of it as ever.
+    /// Adds this latency without reducing throughput.
     Delayed(Duration),
-    /// So many bytes a second.
+    /// Limits throughput to this many bytes per second.
     Slow(u64),
 }
 
-/// The link from one process to another: what it sends, and what comes back.
+/// The link from one process to another: `there` carries its requests and `back` the replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Link {
     pub there: Way,
@@ -43,24 +43,24 @@ pub struct Link {
 }
 
 impl Link {
-    /// Nothing passes.
+    /// Blocks both directions.
     pub const CUT: Self = Self { there: Way::Cut, back: Way::Cut };
-    /// Requests arrive, answers don't.
+    /// Delivers requests but blocks replies.
     pub const NO_ANSWERS: Self = Self { there: Way::Open, back: Way::Cut };
 
-    /// The same in both directions.
+    /// A link with the same behaviour in both directions.
     pub fn both(way: Way) -> Self {
         Self { there: way, back: way }
     }
 }
 
-/// The links that are not simply open, by the names of caller and called.
+/// The faulty links, keyed by the names of caller and callee.
 type Links = HashMap<(String, String), Link>;
 
 /// All links of a cluster.
 pub struct Network {
     links: watch::Sender<Links>,
-    /// Who runs under which process id.
+    /// Process names by pid.
     processes: Arc<Mutex<HashMap<u32, String>>>,
     runtime: Option<Runtime>,
 }
@@ -76,7 +76,8 @@ impl Network {
         Self { links: watch::Sender::default(), processes: Arc::default(), runtime: Some(runtime) }
     }
 
-    /// Puts a port before `target`, the one of the process `name`. It is there whether the process runs or not.
+    /// Opens a proxy port in front of `target`, the address of the process `name`. The port stays open even
+    /// while the process is down.
     pub fn port(&self, name: &str, target: SocketAddr) -> SocketAddr {
         let runtime = self.runtime.as_ref().expect("the network is up");
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -94,21 +95,21 @@ impl Network {
         address
     }
 
-    /// The process `name` runs as `pid` from now on.
+    /// Records that the process `name` now runs as `pid`.
     pub fn runs(&self, name: &str, pid: u32) {
         let mut processes = self.processes.lock().unwrap();
         processes.retain(|_, known| known != name);
         processes.insert(pid, name.to_owned());
     }
 
-    /// What the link from `from` to `to` does from now on, to what is under way too.
+    /// Sets the behaviour of the link from `from` to `to`, including for data in flight.
     pub fn set(&self, from: &str, to: &str, link: Link) {
         self.links.send_modify(|links| {
             links.insert((from.to_owned(), to.to_owned()), link);
         });
     }
 
-    /// All links are open again.
+    /// Restores all links.
     pub fn heal(&self) {
         self.links.send_modify(Links::clear);
     }
@@ -116,7 +117,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Not waited for: it may be dropped inside another runtime.
+        // Do not block, since this may be dropped inside another runtime.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -124,11 +125,11 @@ impl Drop for Network {
 }
 
 async fn relay(caller: TcpStream, target: SocketAddr, pair: (String, String), links: watch::Receiver<Links>) {
-    // A call over a cut link does not even arrive.
+    // A connection over a blocked link does not reach the target.
     if pass(&pair, &mut links.clone(), |link| link.there, 0).await.is_err() {
         return;
     }
-    // Dropping the caller's side tells it that nobody is there, as a port without a listener would.
+    // If the target is down, close the caller's connection, like a port without a listener.
     let Ok(called) = TcpStream::connect(target).await else { return };
     let _ = (caller.set_nodelay(true), called.set_nodelay(true));
     let (from_caller, to_caller) = caller.into_split();
@@ -136,14 +137,14 @@ async fn relay(caller: TcpStream, target: SocketAddr, pair: (String, String), li
     let (mut there, mut back) = (links.clone(), links);
     let there = copy(from_caller, to_called, &pair, &mut there, |link| link.there);
     let back = copy(from_called, to_caller, &pair, &mut back, |link| link.back);
-    // When one side is gone, so is the connection.
+    // The connection ends when either side closes.
     tokio::select! {
         _ = there => {}
         _ = back => {}
     }
 }
 
-/// A piece, and when it may arrive at the earliest.
+/// Data in flight, with its earliest delivery time.
 type Piece = (Instant, Vec<u8>);
 
 async fn copy(
@@ -153,7 +154,7 @@ async fn copy(
     links: &mut watch::Receiver<Links>,
     way: impl Fn(&Link) -> Way,
 ) -> io::Result<()> {
-    // A long way holds much at once: a delay must not make it narrow.
+    // Buffer many pieces, so that added latency does not limit throughput.
     let (pieces, under_way) = mpsc::channel(UNDER_WAY);
     let taken = take(from, pieces, pair, links.clone(), &way);
     let brought = bring(to, under_way, pair, links, &way);
@@ -192,11 +193,11 @@ async fn bring(
         pass(pair, links, &way, piece.len() as u64).await?;
         to.write_all(&piece).await?;
     }
-    // The end of the bytes passes as they do.
+    // The end of the stream is subject to the link's state too.
     pass(pair, links, &way, 0).await
 }
 
-/// Waits until `len` bytes may go on.
+/// Waits until the link lets `len` bytes pass.
 async fn pass(
     pair: &(String, String),
     links: &mut watch::Receiver<Links>,
@@ -216,7 +217,7 @@ async fn pass(
     }
 }
 
-/// Which process holds the socket at `from` that is connected to `to`.
+/// Returns the name of the process that owns the socket connected from `from` to `to`.
 fn caller_of(from: SocketAddr, to: SocketAddr, processes: &Mutex<HashMap<u32, String>>) -> Option<String> {
     let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
     let inode = table.lines().skip(1).find_map(|line| {
@@ -234,7 +235,7 @@ fn holds(pid: u32, socket: &str) -> bool {
     open.flatten().any(|fd| std::fs::read_link(fd.path()).is_ok_and(|target| target.as_os_str() == socket))
 }
 
-/// An IPv4 address as in /proc/net/tcp.
+/// Formats an IPv4 address as in /proc/net/tcp.
 fn hex(address: SocketAddr) -> String {
     let SocketAddr::V4(address) = address else { return String::new() };
     format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())

@@ -1,29 +1,29 @@
-//! A client whose connections end anywhere.
+//! A client whose connections break at random points.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::harness::{Raw, RawAnswer, Server};
 
-/// One of them, and the file that it is storing.
+/// One client, and the file that it is uploading.
 pub struct Client<'s> {
     server: &'s Server,
     pub rng: StdRng,
-    /// So many more of its connections are cut.
+    /// Number of connections that remain to be broken.
     pub cuts: u64,
     path: String,
     file: Vec<u8>,
-    /// Whether all of the file was ever sent: until then it must not be there.
+    /// Whether the entire file has been sent. Until then it must not be visible.
     pub may_be_there: bool,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 pub struct Sent {
-    /// So much of its body was sent …
+    /// Number of body bytes sent.
     pub bytes: usize,
-    /// … and whether the whole request was.
+    /// Whether the entire request was sent.
     pub is_whole: bool,
-    /// None where the connection ended before one came.
+    /// `None` if the connection ended before a response arrived.
     pub answer: Option<RawAnswer>,
 }
 
@@ -32,12 +32,12 @@ impl<'s> Client<'s> {
         Self { server, rng, cuts, path: String::new(), file: Vec::new(), may_be_there: false }
     }
 
-    /// The next file.
+    /// Sets the file that is uploaded next.
     pub fn expect(&mut self, path: &str, file: &[u8]) {
         (self.path, self.file, self.may_be_there) = (path.to_owned(), file.to_owned(), false);
     }
 
-    /// Whether the file is there. It is whole then.
+    /// Returns whether the file exists, and asserts that it is complete if so.
     pub fn look(&self) -> bool {
         let answer = self.server.raw(&format!("GET /api/nfs/files/{} HTTP/1.1", self.path), b"").unwrap();
         if answer.status == 404 {
@@ -49,7 +49,8 @@ impl<'s> Client<'s> {
         true
     }
 
-    /// Sends a request, of which the connection may end at any byte: in its head, in its body, or when all was sent.
+    /// Sends a request, possibly breaking the connection at a random byte: in the head, in the body or after
+    /// the end.
     pub fn send(&mut self, head: &str, body: &[u8]) -> Sent {
         let request = self.server.request(&format!("{head}\r\nContent-Length: {}", body.len()), body);
         if self.cuts == 0 || self.rng.random_ratio(1, 4) {
@@ -65,7 +66,7 @@ impl<'s> Client<'s> {
             _ => self.rng.random_range(0..=request.len()),
         };
         let mut raw = Raw::connect(self.server.address()).unwrap();
-        // The server may have refused it before all has come.
+        // The server may refuse the request before it has all been sent.
         let _ = raw.send(&request[..at]);
         let answer = match self.rng.random_range(0..3) {
             0 => {
@@ -73,7 +74,7 @@ impl<'s> Client<'s> {
                 None
             }
             1 => None,
-            // Half closed. Where the end is seen before the body is read, no answer comes.
+            // Half-close. There is no response if the server sees the close before it reads the body.
             _ => {
                 let _ = raw.end_of_sending();
                 raw.answer().ok()
@@ -82,13 +83,13 @@ impl<'s> Client<'s> {
         Sent { bytes: at.saturating_sub(before), is_whole: at == request.len(), answer }
     }
 
-    /// Sends a request until its answer has come.
+    /// Repeats a request until it gets a response, which must have `status`.
     pub fn ask(&mut self, head: &str, body: &[u8], status: u16) -> RawAnswer {
         loop {
             let sent = self.send(head, body);
             match sent.answer {
                 Some(answer) if sent.is_whole => {
-                    // One without content is as good.
+                    // Accept 204 in place of 200.
                     let is_right = answer.status == status || (status == 200 && answer.status == 204);
                     assert!(is_right, "{head}: {} {}", answer.status, answer.text());
                     return answer;

@@ -1,4 +1,4 @@
-//! What is left when all clients have gone: their files, and nothing else.
+//! Leak check: after all clients have finished, the server holds only their files.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ const FREE_WITHIN: Duration = Duration::from_secs(180);
 /// COLLECT_EVERY_MIN.
 const COLLECTS_EVERY: Duration = Duration::from_millis(500);
 
-/// Fails unless the server has these files, each with its size, and holds nothing for anybody else: no memory, no upload, no reference, no content in a
-/// volume.
+/// Asserts that the server has exactly these files, given as path and size, and has leaked no memory,
+/// uploads, references or needles.
 pub async fn nothing_but(server: &Server, files: &[(String, usize)], chunk: usize) {
     let api = server.api();
     eventually("all memory is free", FREE_WITHIN, || {
@@ -45,14 +45,14 @@ pub async fn nothing_but(server: &Server, files: &[(String, usize)], chunk: usiz
     .await;
     let strays = strays(server);
     assert_eq!(strays["strays"], 0, "{strays}");
-    // What was tried on another volume as well, since one was silent for a while, may stand in both.
+    // A hedged append may leave its needle in two volumes.
     let hedges = server.metrics().sum("hay_gateway_hedges_total") as u64;
     assert!(strays["young"].as_u64().is_some_and(|young| young <= hedges), "{strays}, {hedges} hedges");
     assert_eq!(strays["unread_copies"], 0, "{strays}");
 }
 
-/// Waits until every copy that can be collected now is gone. What came with commands that were refused and may still be taken waits for the end of
-/// their sessions.
+/// Waits until every collectable copy is gone. Copies of refused commands that may still be retried remain
+/// until their sessions end.
 async fn all_collected(api: &Api) -> Value {
     let look = || async {
         let filer = api.status().await["filer"].clone();
@@ -66,7 +66,7 @@ async fn all_collected(api: &Api) -> Value {
         let (_, before, _) = look().await;
         tokio::time::sleep(COLLECTS_EVERY * 3).await;
         let (filer, now, busy) = look().await;
-        // One that was refused and then taken stands in the queue, too.
+        // A copy that was refused and later accepted is also in the delete queue.
         if now == before && busy == 0 && now[0] <= now[1] + now[2] {
             Ok(filer)
         } else {
@@ -76,7 +76,7 @@ async fn all_collected(api: &Api) -> Value {
     .await
 }
 
-/// Uploads of which only the server knows are listed, and can be given up.
+/// Lists and aborts the uploads whose clients never learned their ids.
 async fn give_up_what_nobody_knows(api: &Api) {
     eventually_async("no upload is under way", FREE_WITHIN, || async {
         let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
@@ -90,7 +90,7 @@ async fn give_up_what_nobody_knows(api: &Api) {
     .await;
 }
 
-/// Compares what volumes have with what is known of it.
+/// Seals the volumes and runs `hay fsck --cluster` to compare them with the metadata.
 fn strays(server: &Server) -> Value {
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]);
     let listed = run(&["volume", "list", "--json"]).ok().json();
