@@ -46,7 +46,8 @@ const CALLERS: [&str; 14] = [
 /// The expected response for each access level and caller.
 #[rustfmt::skip]
 const RULES: [(&str, [Told; 14]); 9] = [
-    // nobody unknown suspended stranger importer member user viewer editor owner reader tenant manager admin
+    // Columns: nobody, unknown, suspended, stranger, importer, member, user, viewer, editor, owner, reader,
+    // tenant, manager, admin.
     ("open",          [Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done]),
     ("anybody",       [Who,  Who,  No,   Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done]),
     // Access to an entry in a tree.

@@ -1,6 +1,7 @@
 //! Every metric, gRPC call and field of `--json` output of a release still exists.
 //!
-//! The tests of `hay-cli` check the other public names: commands, flags, routes and the fields of the HTTP API.
+//! The tests of `hay-cli` check the other public names: commands, flags, routes and the fields of the HTTP
+//! API.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

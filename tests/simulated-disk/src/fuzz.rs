@@ -15,7 +15,8 @@ pub fn seed_count(usual: u64) -> u64 {
 
 /// Calls `run` once for each seed, and prints the seed if `run` panics.
 ///
-/// `HAY_SEEDS` overrides the number of seeds and `HAY_FIRST_SEED` the first one. `HAY_SEED` runs a single seed.
+/// `HAY_SEEDS` overrides the number of seeds and `HAY_FIRST_SEED` the first one. `HAY_SEED` runs a single
+/// seed.
 pub fn each_seed(usual: u64, mut run: impl FnMut(&mut Choices)) {
     let one = told("HAY_SEED");
     let first = one.or_else(|| told("HAY_FIRST_SEED")).unwrap_or(0);
