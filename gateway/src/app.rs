@@ -1,4 +1,4 @@
-//! What all requests of a gateway share.
+//! State shared by all requests of a gateway.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,60 +34,61 @@ use crate::portions::Shared;
 use crate::resumable::check::Checks;
 use crate::tokens::Tokens;
 
-/// When roles were asked whether they can work, and those that can't: (role, why).
+/// The time of a readiness check, and a (role, reason) pair for each role that was not ready.
 pub(crate) type Readiness = (Duration, Vec<(String, String)>);
 
-/// What callers have of the places that all share.
+/// Per-tenant and per-token shares of the gateway's concurrency limits.
 pub(crate) struct CallerPortions {
     pub(crate) requests: Shared,
     pub(crate) bodies: Shared,
     pub(crate) watchers: Shared,
 }
 
-/// The parts and the budgets of one gateway.
+/// The components and memory budgets of one gateway.
 pub(crate) struct App {
     pub(crate) config: GatewayConfig,
     pub(crate) deps: GatewayDeps,
-    /// Stores chunks, over what `deps` has.
+    /// Appends chunks to volumes, using the clients in `deps`.
     pub(crate) writer: Writer,
     pub(crate) uploads: UploadMemory,
     pub(crate) downloads: DownloadMemory,
     pub(crate) archives: ArchiveMemory,
     pub(crate) answers: AnswerMemory,
     pub(crate) coding: Arc<Coding>,
-    /// What contents are encrypted with.
+    /// Secrets for content encryption.
     pub(crate) secrets: Secrets,
-    /// What files are cut by that come to a place where their content is to say so.
+    /// Keyed table for content-defined chunk boundaries.
     pub(crate) boundaries: Arc<Boundaries>,
     pub(crate) buffers: BufferGauge,
     pub(crate) meters: Meters,
-    /// Bytes of heads that are not complete.
+    /// Bytes of partially received request headers.
     pub(crate) heads: BufferGauge,
-    /// One permit for each request in work.
+    /// One permit per request in flight.
     pub(crate) requests: Arc<Semaphore>,
-    /// One permit for each upload that is being received: clients that send slowly take no place from others.
+    /// One permit per upload being received. Separate from `requests`, so that slow senders do not block
+    /// other requests.
     pub(crate) bodies: Arc<Semaphore>,
-    /// One permit for each request that waits for changes.
+    /// One permit per request waiting on the change feed.
     pub(crate) watchers: Arc<Semaphore>,
-    /// What each caller has of all three.
+    /// Each caller's share of the three limits above.
     pub(crate) portions: CallerPortions,
     pub(crate) callers: Callers,
-    /// Uploads that are being compared with what was announced.
+    /// Resumable uploads whose digests are being verified.
     pub(crate) checks: Checks,
-    /// Files of which a part is being changed.
+    /// Per-file locks for PATCH.
     pub(crate) changing: Turns,
     pub(crate) passwords: Passwords,
-    /// Bearer tokens that are issued for keys.
+    /// Issues and verifies temporary tokens.
     pub(crate) tokens: Tokens,
-    /// Bearer tokens of others.
+    /// Verifies tokens from external issuers.
     pub(crate) issuers: Issuers,
-    /// Secrets of keys as the filer keeps them.
+    /// Encrypts API key secrets for storage in the filer.
     pub(crate) seals: Seals,
-    /// What was said of readiness last.
+    /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
-    /// Cancelled when the server is being stopped.
+    /// Cancelled when shutdown begins.
     pub(crate) stopping: CancellationToken,
-    /// Connections and uploads: a shutdown waits for them.
+    /// Connection and upload tasks, which shutdown waits for.
     pub(crate) tasks: TaskTracker,
 }
 
@@ -137,22 +138,22 @@ impl App {
         })
     }
 
-    /// A place among the requests in work.
+    /// Takes a concurrency permit without waiting.
     ///
     /// # Errors
-    /// `overloaded` when all are taken.
+    /// Returns `overloaded` if none is free.
     pub(crate) fn enter(places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Failure> {
         Arc::clone(places)
             .try_acquire_owned()
             .map_err(|_| Failure::new(ErrorCode::Overloaded, "too many requests are in work: try again"))
     }
 
-    /// Whether the server is being stopped.
+    /// Whether shutdown has begun.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.is_cancelled()
     }
 
-    /// What a body that comes in this version of HTTP must keep to.
+    /// Returns the rate limits and framing rules for a request body in this HTTP version.
     pub(crate) fn body_rules(&self, version: http::Version) -> BodyRules {
         let end = if version == http::Version::HTTP_2 { EndMark::Flag } else { EndMark::Given };
         let (rate, pressure) = (self.config.rate(), self.config.pressure());
@@ -160,18 +161,18 @@ impl App {
         BodyRules { rate, pressure, end, stopping, stopping_patience: STOPPING_PATIENCE }
     }
 
-    /// Who calls, as far as the gateway can tell.
+    /// Parses the bearer token and verifies what the gateway can. The filer does the rest on each call.
     pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Authenticated, Failure> {
         let clock = self.deps.clock.as_ref();
         Authenticated::from_headers(headers, (&self.tokens, &self.issuers), clock).await
     }
 
-    /// The caller's token, checked by nothing but whoami, for what asks the filer nothing else.
+    /// Verifies the caller's token with the filer. For requests that would otherwise make no filer call.
     pub(crate) async fn whoami(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
         self.deps.filer.whoami(token(caller)).await
     }
 
-    /// Lets only administrators of the cluster through, and says who it is.
+    /// Requires a cluster administrator, and returns the caller's identity.
     pub(crate) async fn administrator(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
         let who = self.deps.filer.administrator(token(caller), "").await.map_err(who_may_ask)?;
         if who.principal.administrator {
@@ -180,13 +181,13 @@ impl App {
         Err(Failure::new(ErrorCode::Forbidden, "only the cluster's administrator may see this"))
     }
 
-    /// Lets only those through who manage a tenant, their own or as administrators of the cluster any, and says who it is.
+    /// Requires a tenant manager or a cluster administrator, and returns the caller's identity.
     pub(crate) async fn manager(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
         self.deps.filer.manager(token(caller)).await.map_err(who_may_ask)
     }
 }
 
-/// What is told where nobody says who may ask.
+/// Explains that authorisation failed because the filer is unreachable.
 fn who_may_ask(failure: Failure) -> Failure {
     match failure.code {
         ErrorCode::Unavailable | ErrorCode::NotLeader | ErrorCode::DeadlineExceeded => {
@@ -197,7 +198,7 @@ fn who_may_ask(failure: Failure) -> Failure {
     }
 }
 
-/// The caller as inner calls name it.
+/// Converts the caller to the form used in internal calls.
 pub(crate) fn token(caller: &Authenticated) -> Caller {
     Caller { token_hash: caller.token_hash(), tree: caller.tree() }
 }

@@ -1,9 +1,9 @@
-//! Who calls. The one place where an [`Authenticated`] is made, and only from an `Authorization` header: every
-//! handler behind the door takes one, and every inner call needs the hash that it holds.
+//! Authentication. An [`Authenticated`] is created only here, from an `Authorization` header. Every protected
+//! handler takes one, and filer calls need its token hash.
 //!
-//! The gateway knows no tokens. The filer looks the hash up in the same snapshot as what is asked for, so a withdrawn
-//! token opens nothing from the commit on. One that was issued for a key stands for that one: see [`crate::tokens`]. One of another issuer stands for
-//! whoever has that identity: see [`crate::oidc`].
+//! The gateway stores no tokens. The filer looks up the hash in the same snapshot as the request, so a
+//! revocation takes effect with its commit. A temporary token acts as the key it was issued for (see
+//! [`crate::tokens`]). An external issuer's token acts as the user with that identity (see [`crate::oidc`]).
 
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
@@ -16,23 +16,24 @@ use crate::limits::TOKEN_BYTES_MAX;
 use crate::oidc::Issuers;
 use crate::tokens::Tokens;
 
-/// A caller that has shown a bearer token. Whether the token is good the filer says, with every call.
+/// A caller that has presented a bearer token. The filer checks the token on every call.
 #[derive(Clone, Copy)]
 pub(crate) struct Authenticated {
     token_hash: [u8; 32],
-    /// Whose tree it means, where that is not its own tenant's. Whether it may the filer says, too.
+    /// The tree to operate on, if not the caller's own. The filer checks access to it.
     tree: Option<TenantId>,
-    /// When the token ends, in ms, where it is no key.
+    /// Expiry of a temporary or external token, in Unix milliseconds. `None` for an API key.
     ends_ms: Option<u64>,
-    /// Whether another issuer vouches for him.
+    /// Whether the token comes from an external issuer.
     is_vouched_for: bool,
 }
 
 impl Authenticated {
-    /// Reads the one `Authorization` header.
+    /// Parses the `Authorization` header.
     ///
     /// # Errors
-    /// `unauthenticated` for none, several, another scheme, or what can't be a token; and as [`Issuers::verify`].
+    /// Returns `unauthenticated` if the header is missing, repeated, malformed or of another scheme. See also
+    /// [`Issuers::verify`].
     pub(crate) async fn from_headers(
         headers: &HeaderMap,
         (tokens, issuers): (&Tokens, &Issuers),
@@ -61,7 +62,8 @@ impl Authenticated {
         Ok(Self { token_hash, tree: None, ends_ms, is_vouched_for: false })
     }
 
-    /// The filer takes an identity for a key. Whoever shows one is told what it means that nobody knows it, and nothing of others.
+    /// Rewords an `unauthenticated` error for an external identity that maps to no user, which the filer
+    /// reports as an unknown key. The message reveals nothing about other users.
     pub(crate) fn explained(&self, failure: Failure) -> Failure {
         match failure.code {
             ErrorCode::Unauthenticated if self.is_vouched_for => {
@@ -71,10 +73,10 @@ impl Authenticated {
         }
     }
 
-    /// For what goes on for long after the token was shown: the filer knows nothing of its end.
+    /// Checks the token's expiry during a long-running request, since the filer does not know it.
     ///
     /// # Errors
-    /// `unauthenticated` once its time is over.
+    /// Returns `unauthenticated` once the token has expired.
     pub(crate) fn is_still_good(&self, clock: &dyn Clock) -> Result<(), Failure> {
         match self.ends_ms.is_some_and(|end| end <= clock.wall_ms()) {
             true => Err(refused("the time of the bearer token is over")),
@@ -82,10 +84,11 @@ impl Authenticated {
         }
     }
 
-    /// Refuses to give secrets, and what is as good as one, for a token that is good for a while only: whoever found one would be in for good.
+    /// Checks that the caller may obtain secrets or equivalent access. Otherwise a stolen temporary token
+    /// could be turned into permanent access.
     ///
     /// # Errors
-    /// `forbidden`.
+    /// Returns `forbidden` for a temporary or external token.
     pub(crate) fn may_get_secrets(&self) -> Result<(), Failure> {
         match self.ends_ms {
             None => Ok(()),
@@ -96,22 +99,22 @@ impl Authenticated {
         }
     }
 
-    /// The same in the tree of another tenant.
+    /// Returns the same caller, operating on another tree.
     pub(crate) fn in_tree(self, tree: TenantId) -> Self {
         Self { tree: Some(tree), ..self }
     }
 
-    /// Whose tree it means, where that is not its own tenant's.
+    /// The tree to operate on, if not the caller's own.
     pub(crate) fn tree(&self) -> Option<TenantId> {
         self.tree
     }
 
-    /// Whether another issuer vouches for him: whose user he is may change.
+    /// Whether the token comes from an external issuer. The user it maps to can change.
     pub(crate) fn is_vouched_for(&self) -> bool {
         self.is_vouched_for
     }
 
-    /// SHA-256 of the token: what the filer knows it by.
+    /// SHA-256 of the token, by which the filer identifies it.
     pub(crate) fn token_hash(&self) -> [u8; 32] {
         self.token_hash
     }
@@ -134,7 +137,7 @@ mod tests {
     use crate::oidc::OidcConfig;
 
     impl Authenticated {
-        /// The same as if it was another issuer's token.
+        /// Marks the caller as using an external issuer's token.
         pub(crate) fn vouched_for(self) -> Self {
             Self { is_vouched_for: true, ..self }
         }

@@ -1,5 +1,6 @@
-//! Whose tenant a caller is: asked only where that matters, as where many places are taken, and then once for each key, which belongs to its
-//! tenant for good. Whom another issuer calls so may be another tenant's user tomorrow: of him it is asked each time.
+//! Caches each caller's tenant. It is looked up only when needed, such as when permits are scarce. A key
+//! never changes tenant, so it is looked up once. An external identity can be reassigned, so it is looked up
+//! every time.
 
 use std::collections::HashMap;
 
@@ -12,7 +13,7 @@ use crate::auth::Authenticated;
 use crate::limits::CALLERS_KNOWN_MAX;
 use crate::portions::{Shared, Taken};
 
-/// The tenants of keys, by what the filer knows these by.
+/// Maps token hashes of API keys to their tenants.
 #[derive(Default)]
 pub(crate) struct Callers(Mutex<HashMap<[u8; 32], TenantId>>);
 
@@ -43,10 +44,7 @@ impl App {
         Ok(tenant)
     }
 
-    /// Whose tree a caller means: that of another tenant, or his own.
-    ///
-    /// # Errors
-    /// What the filer says of him.
+    /// Returns the tree that the caller operates on: the selected one, or its own tenant's.
     pub(crate) async fn tree_of(&self, caller: &Authenticated) -> Result<TenantId, Failure> {
         match caller.tree() {
             Some(tree) => Ok(tree),
@@ -54,18 +52,19 @@ impl App {
         }
     }
 
-    /// A place for a caller among those that all share.
+    /// Takes one permit from the caller's share of a limit.
     ///
     /// # Errors
-    /// `overloaded` where he, or his tenant, has as many as one may; `unauthenticated` and `forbidden` where he is nobody's.
+    /// Returns `overloaded` if the token or its tenant has used up its share, and `unauthenticated` or
+    /// `forbidden` if the filer rejects the token.
     pub(crate) async fn place(&self, shared: &Shared, caller: &Authenticated) -> Result<Taken, Failure> {
         self.places(shared, caller, 1).await
     }
 
-    /// So many of them.
+    /// Takes `places` permits.
     ///
     /// # Errors
-    /// As [`App::place`].
+    /// See [`App::place`].
     pub(crate) async fn places(
         &self,
         shared: &Shared,
@@ -79,7 +78,7 @@ impl App {
                 Err(refused) if matches!(refused.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden) => {
                     return Err(caller.explained(refused));
                 }
-                // What is asked for will say so, too, or can do without the filer.
+                // The request will either hit the same error or succeed without the filer.
                 Err(_) => {}
             }
         }
@@ -104,7 +103,7 @@ mod tests {
         let (one, other) = (caller("Bearer t").await, caller("Bearer other").await);
         assert_eq!(app.tree_of(&other).await.err().map(|f| f.code), Some(ErrorCode::Unauthenticated));
         app.callers.note(other.token_hash(), TenantId::from_random(7));
-        // Who is behind an identity is not remembered.
+        // The tenant of an external identity is not cached.
         app.tree_of(&one.vouched_for()).await.unwrap();
         assert_eq!(app.callers.tenant(&one.token_hash()), None);
         let trees = (app.tree_of(&one).await.unwrap(), app.tree_of(&other).await.unwrap());

@@ -1,4 +1,5 @@
-//! Compression and encryption of chunks: contexts that are used again and again, threads for what takes long, memory for what comes out.
+//! Compression and encryption of chunks, with pooled codec contexts, blocking threads for large chunks and a
+//! memory budget for the output.
 
 mod sealing;
 
@@ -19,25 +20,26 @@ use crate::limits::{CODEC_CONTEXTS_MAX, SMALL_BODY_BYTES_MAX};
 use crate::memory::gauge::{BufferGauge, Held};
 use crate::memory::uploads::Lease;
 
-/// Above this many bytes of content the async thread is left: so many take some 100 µs, a hop to the pool half of that.
+/// Larger contents are coded on the blocking pool. This size takes about 100 µs, and the handoff about half
+/// of that.
 const INLINE_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
 
-/// Pays for bytes of a chunk, before and after they are coded.
+/// Memory reservations for a chunk's input and output.
 type Paid = (Option<Arc<Lease>>, Held, OwnedSemaphorePermit);
 
-/// What codes the chunks of a gateway.
+/// Compresses, encrypts, decrypts and decompresses a gateway's chunks.
 pub(crate) struct Coding {
     compresses: bool,
     encoders: Contexts<Encoder>,
     decoders: Contexts<Decoder>,
-    /// Bytes of coded chunks that are being made. Whoever waits for it has a whole chunk, and whoever has it waits for
-    /// nothing but a thread: so chunks can't wait for each other for ever.
+    /// Budget for output buffers, in bytes. Waiters already have a complete chunk, and holders wait only for
+    /// a thread, so chunks cannot deadlock.
     room: Arc<Semaphore>,
     gauge: BufferGauge,
 }
 
 impl Coding {
-    /// As it is configured: with room for chunks that are being coded.
+    /// Sizes the output budget from `config`, with at least enough for one chunk.
     pub(crate) fn new(config: &GatewayConfig, gauge: BufferGauge) -> Arc<Self> {
         let room = config.coding_bytes().max(sealed_bytes(CHUNK_BYTES_MAX));
         Arc::new(Self {
@@ -49,8 +51,8 @@ impl Coding {
         })
     }
 
-    /// Compresses the bytes of a chunk that is about to be stored, where that helps. They take the place of those that came,
-    /// in the same memory, until the chunk is stored and referred to.
+    /// Compresses a chunk if that saves space. The result replaces the input in the chunk's own memory until
+    /// the chunk is stored and referenced.
     pub(crate) async fn compress(self: &Arc<Self>, chunk: &mut FullChunk) {
         let is_plain = chunk.codec == Codec::PLAIN;
         if !is_plain || !self.compresses || !self.encoders.lend(|e| e.is_promising(&chunk.data)) {
@@ -58,13 +60,14 @@ impl Coding {
         }
         let own = Arc::clone(self);
         let encode = move |plain: &[u8]| own.encoders.lend(|e| e.encode(plain));
-        // Where the thread broke off, the chunk is stored as it came.
+        // If the thread failed, the chunk is stored uncompressed.
         if let Ok((Some(data), _paid)) = self.work(chunk, stored_bytes_max(chunk.data.len()), encode).await {
             chunk.recode(Codec::ZSTD, data.into());
         }
     }
 
-    /// Does something with the bytes of a chunk, on a thread of its own where that takes long. `bytes`: the most that come of it.
+    /// Runs `work` on a chunk's data, on the blocking pool if it is large. `bytes` is the maximum output
+    /// size.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
         chunk: &FullChunk,
@@ -79,8 +82,8 @@ impl Coding {
         let room = room.map_err(|_| broken_off())?;
         let turn = self.encoders.turn().await;
         let data = chunk.data.clone();
-        // An upload that is given up does not stop the thread. So what came is paid for until that is done with it, as is what
-        // comes out; and whoever has room next finds that counted no more.
+        // Aborting an upload does not stop the thread, so input and output stay charged until it finishes.
+        // The permit is dropped last, so its next holder finds them already uncharged.
         let paid = (chunk.lease(), self.gauge.hold(bytes), room);
         let work = move || {
             let _turn = turn;
@@ -89,10 +92,10 @@ impl Coding {
         tokio::task::spawn_blocking(work).await.map_err(|_| broken_off())
     }
 
-    /// The bytes of a part of a chunk, from those of its needle.
+    /// Decompresses part of a chunk from its stored bytes.
     ///
     /// # Errors
-    /// `corrupt`.
+    /// Returns `corrupt` if the data cannot be decoded.
     pub(crate) async fn decode(self: &Arc<Self>, stored: Bytes, part: Part) -> Result<Bytes, Failure> {
         let decoded = if part.content.len() <= INLINE_BYTES_MAX {
             self.decoders.lend(|d| d.part(&stored, &part))
@@ -108,8 +111,9 @@ impl Coding {
     }
 }
 
-/// Contexts that nobody uses at the moment: to make one costs more than to code a small content. And turns for those who work on
-/// threads of their own: more at once than there are cores are no faster, and each holds a context, a stack and its bytes.
+/// A pool of idle codec contexts, since creating one costs more than coding a small content. Also limits the
+/// number of coding threads: more threads than cores are no faster, and each holds a context, a stack and its
+/// data.
 struct Contexts<T> {
     spare: Mutex<Vec<T>>,
     turns: Arc<Semaphore>,
@@ -133,9 +137,9 @@ impl<T: Default> Contexts<T> {
         done
     }
 
-    /// Held while a thread works. Those who have one wait for nobody.
+    /// Takes a permit to be held while a thread works. Holders wait for nothing else.
     async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        // It is never closed.
+        // The semaphore is never closed.
         Arc::clone(&self.turns).acquire_owned().await.ok()
     }
 }
@@ -152,7 +156,7 @@ mod tests {
 
     #[test]
     fn what_a_thread_holds_is_counted_until_it_is_done_whoever_waits_for_it() {
-        // One thread, which is busy: what it is to do next waits.
+        // Occupy the only blocking thread, so that the next job queues.
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
         let (go_on, wait) = mpsc::channel::<()>();
         runtime.spawn_blocking(move || wait.recv());

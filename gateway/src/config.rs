@@ -1,4 +1,4 @@
-//! How a gateway is set up. Defaults are the limits of `hay_common::limits`; tests make them smaller.
+//! Gateway configuration. The defaults come from `hay_common::limits`; tests use smaller values.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -28,47 +28,48 @@ use crate::memory::ledger::{AsideLimits, LedgerLimits};
 use crate::memory::rate::RateLimits;
 use crate::oidc::OidcConfig;
 
-/// What an operator may choose.
+/// Operator settings.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
-    /// Whether `/metrics` is answered without a token.
+    /// Whether `/metrics` is served without a token.
     pub metrics_open: bool,
-    /// Whether it may listen beyond loopback although it speaks no TLS.
+    /// Whether the gateway may listen on non-loopback addresses despite having no TLS.
     pub allow_plain_beyond_loopback: bool,
-    /// Whose tokens are taken beside the cluster's own.
+    /// External issuers whose tokens are accepted.
     pub oidc: OidcConfig,
-    /// Requests in work at once; further ones are answered 503.
+    /// Maximum requests in flight. Further requests get 503.
     pub requests_max: usize,
-    /// Connections at once. Another one takes the place of one that rests, or waits where all are at work.
+    /// Maximum connections. A further connection evicts an idle one, or waits if all are busy.
     pub connections_max: usize,
-    /// Memory for chunks of uploads, in bytes.
+    /// Memory budget for upload chunks, in bytes.
     pub chunk_budget_bytes: usize,
-    /// Whether chunks are compressed where that saves room. What is compressed already is read either way.
+    /// Whether chunks are compressed when that saves space. Compressed chunks are readable either way.
     pub compress: bool,
-    /// What wraps the secrets that contents are encrypted with. Without it nothing encrypted is stored or read here.
+    /// Master keys that wrap the encryption secrets. Without them, this gateway cannot store or read
+    /// encrypted contents.
     pub masters: Option<Arc<dyn MasterKeys>>,
-    /// Where half-received chunks are set aside while others need the memory; made where it is missing, with the files
-    /// `aside-N` of a killed process removed. It must be no symbolic link and belong to the user as whom this runs. Not on
-    /// a tmpfs: what is set aside there is in memory again, up to `aside_bytes_max`. `None`: nothing is set aside, and
-    /// slow bodies lose their buffers instead.
+    /// Directory to which partial chunks spill under memory pressure. It is created if missing, and leftover
+    /// `aside-N` files are removed. It must be owned by the server's user and must not be a symbolic link.
+    /// Avoid a tmpfs, where up to `aside_bytes_max` would still occupy memory. With `None`, slow bodies are
+    /// evicted instead of spilled.
     pub aside_dir: Option<PathBuf>,
-    /// Bytes that are set aside at most.
+    /// Maximum bytes spilled to disk.
     pub aside_bytes_max: usize,
-    /// Free space that setting aside leaves to those who store, in bytes.
+    /// Free disk space that spilling must leave for stored data, in bytes.
     pub free_space_reserve_bytes: u64,
-    /// Memory that downloads read ahead into, in bytes.
+    /// Memory budget for download read-ahead, in bytes.
     pub download_budget_bytes: usize,
-    /// A body loses its buffer below this many bytes a second …
+    /// Minimum rate of a request body, in bytes per second. Slower bodies are evicted.
     pub body_bytes_per_s_min: u64,
-    /// … over this window of waiting for it.
+    /// The span of waiting time over which that rate is measured.
     pub body_rate_window: Duration,
-    /// Uploads whose bodies are being received, at once; further ones are answered 503.
+    /// Maximum uploads being received at once. Further uploads get 503.
     pub bodies_max: usize,
-    /// A head must be there within this time, on a new connection too.
+    /// Deadline for receiving request headers, also on a new connection.
     pub header_timeout: Duration,
-    /// A connection without requests is closed after this long.
+    /// Time after which an idle connection is closed.
     pub idle_timeout: Duration,
-    /// How long a shutdown waits for what is in flight.
+    /// How long shutdown waits for requests in flight.
     pub shutdown_grace: Duration,
 }
 
@@ -109,7 +110,7 @@ impl GatewayConfig {
         }
     }
 
-    /// For chunks that are being coded.
+    /// Budget for compression and encryption output, in bytes.
     pub(crate) fn coding_bytes(&self) -> usize {
         if self.compress || self.masters.is_some() { self.share(CHUNK_BUDGET_CODING_PERCENT) } else { 0 }
     }
@@ -127,7 +128,7 @@ impl GatewayConfig {
             small_bytes,
             small_each: SMALL_BODY_BYTES_MAX,
             open_bytes,
-            // Without a slot, half-received chunks could wait for each other.
+            // Without a slot, partial chunks could deadlock.
             slots: slots.max(1),
             park_idle: BODY_PARK_IDLE,
             pressure_idle: BODY_PRESSURE_IDLE.min(self.body_rate_window),
@@ -143,28 +144,28 @@ impl GatewayConfig {
     }
 }
 
-/// Asks one role whether it can do its work; the text says why not.
+/// Readiness check of one role. The error is the reason why it is not ready.
 pub type ReadyCheck = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> + Send + Sync>;
 
-/// What a gateway stands on.
+/// A gateway's dependencies.
 #[derive(Clone)]
 pub struct GatewayDeps {
-    /// Names, permissions, references.
+    /// Client for metadata: paths, permissions and references.
     pub filer: FilerClient,
-    /// Leases and locations.
+    /// Client for write leases and volume locations.
     pub master: MasterClient,
-    /// Needles.
+    /// Client for reading and appending needles.
     pub volumes: VolumeClient,
-    /// What bodies are set aside on.
+    /// The disk to which request bodies spill.
     pub disk: SharedDisk,
-    /// Time.
+    /// Source of wall-clock and monotonic time.
     pub clock: SharedClock,
-    /// Cookies, ids, request ids.
+    /// Source of cookies, IDs and request IDs.
     pub random: SharedRandom,
-    /// The cluster's key: what it issues tokens with, and seals secrets.
+    /// The cluster key, used to issue tokens and encrypt API key secrets.
     pub key: Arc<ClusterKey>,
-    /// Renders `/metrics`; its recorder must be installed before the start.
+    /// Renders `/metrics`. Its recorder must be installed before the gateway starts.
     pub metrics: PrometheusHandle,
-    /// What `/readyz` asks besides the filer and the master: (role, check).
+    /// Further (role, check) pairs for `/readyz`, besides the filer and the master.
     pub ready: Vec<(String, ReadyCheck)>,
 }

@@ -1,5 +1,5 @@
-//! The public gRPC services, on the same port as HTTP and with the same tokens: changes as a stream, and what [`calls`] has from the table of
-//! routes.
+//! The public gRPC services, which share the port and tokens of HTTP: the change feed stream, and the methods
+//! that [`calls`] derives from the route table.
 
 mod calls;
 
@@ -27,16 +27,16 @@ use crate::request::path::TreePath;
 use crate::routes::changes::{next_page, since};
 use crate::routes::tree;
 
-/// Whether a request is a gRPC call. They all come by POST; a file that is put may be of any type.
+/// Whether a request is a gRPC call. It must be a POST, because an uploaded file may have any content type.
 pub(crate) fn is_call<B>(request: &http::Request<B>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     request.method() == Method::POST
         && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Answers a call. One of a method that there is not is answered so, too.
+/// Handles a gRPC call, including a call of an unknown method.
 pub(crate) async fn answer(app: &Arc<App>, request: http::Request<Incoming>) -> Reply {
-    // Whoever has no business here must not be waited for, and fills no memory.
+    // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
     let caller = app.authenticate(request.headers()).await;
     let known = match caller {
         Ok(caller) => app.whoami(&caller).await.map(|_| caller).map_err(|failure| caller.explained(failure)),
@@ -74,7 +74,7 @@ fn refused(failure: Failure) -> Reply {
 
 struct Feed(Arc<App>);
 
-/// One who follows a tree, between two replies.
+/// The state of a change feed stream between replies.
 struct Follower {
     app: Arc<App>,
     caller: Authenticated,
@@ -107,7 +107,8 @@ impl Service for Feed {
             wait: std::time::Duration::ZERO,
         };
         let mut follower = Follower { app: self.0.clone(), caller, front: prefix.front(), wanted };
-        // What can't be is refused, and whoever begins now learns where that is.
+        // Fetch the first page immediately. It rejects invalid requests, and gives a client that starts now
+        // its cursor.
         let first = follower.next().await?;
         follower.wanted.wait = CHANGES_WAIT_MAX;
         let rest = stream::unfold(Some(follower), |follower| async {

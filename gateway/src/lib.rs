@@ -1,8 +1,9 @@
-//! The gateway: streaming HTTP in front of the inner services. Stateless.
+//! The gateway: a stateless, streaming HTTP server in front of the internal services.
 //!
-//! A request is admitted, gets an id and a span (`server`), finds its route and shows its token (`routes`, `auth`), is
-//! parsed and checked (`request`), and then moves bytes in (`ingest`) or out (`download`) within the budgets of
-//! `memory`. What the gateway knows of files it asks the filer, request by request: it caches no decision.
+//! A request is admitted and given an ID and a span (`server`), routed and authenticated (`routes`, `auth`),
+//! and parsed and validated (`request`). It then receives (`ingest`) or sends (`download`) data within the
+//! budgets of `memory`. The gateway asks the filer about files on every request, and caches no access
+//! decisions.
 
 mod app;
 mod archive;
@@ -48,19 +49,19 @@ pub use encryption::{BackupOpener, LocalKeys, LocalKeysError, MasterKeys, VaultE
 pub use oidc::{Algorithm, OidcConfig, OidcConfigError, ParseAlgorithmError};
 pub use openapi::openapi;
 
-/// How often the histograms are folded, so that they stay small when nobody asks for them.
+/// Interval of histogram upkeep, which keeps the histograms small when metrics are not scraped.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
-/// Why a gateway does not start.
+/// Why a gateway failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The listener has no address.
+    /// The listener's address could not be determined.
     #[error("the HTTP listener can't be used: {0}")]
     Listener(#[from] std::io::Error),
-    /// The directory for bodies that are set aside can't be used.
+    /// The spill directory is unusable.
     #[error("{0} can't be used to set bodies aside: {1}")]
     Aside(PathBuf, std::io::Error),
-    /// It would speak in the clear to the world.
+    /// The gateway would serve unencrypted HTTP on a non-loopback address.
     #[error(
         "{0} is reachable from other machines and the gateway speaks no TLS: listen on 127.0.0.1, or allow it with --insecure-no-tls"
     )]
@@ -76,7 +77,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Serves HTTP on `listener` until `shutdown` is cancelled. The metrics recorder must be installed before.
+    /// Serves HTTP on `listener` until `shutdown` is cancelled. The metrics recorder must already be
+    /// installed.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -86,7 +88,8 @@ impl Gateway {
         listener: TcpListener,
         shutdown: CancellationToken,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Boxed: what runs from here is compiled with this crate, and not anew with every program that starts one.
+        // Boxed, so that this code is compiled once with this crate instead of in every program that starts a
+        // gateway.
         Box::pin(Self::serve(config, deps, listener, shutdown))
     }
 
@@ -117,15 +120,15 @@ impl Gateway {
         Ok(Self { address, app, shutdown, task })
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Whether every role behind it can do its work.
+    /// Checks that every role the gateway depends on is ready.
     ///
     /// # Errors
-    /// Names the roles that can't, and why.
+    /// Returns the roles that are not ready, with the reasons.
     pub async fn ready(&self) -> Result<(), String> {
         let reasons = routes::operations::reasons(&self.app).await;
         if reasons.is_empty() {
@@ -138,7 +141,7 @@ impl Gateway {
             .join("; "))
     }
 
-    /// Stops accepting and finishes what is in flight, within the grace.
+    /// Stops accepting connections, and waits up to the grace period for requests in flight.
     pub async fn shutdown(self) {
         self.shutdown.cancel();
         if let Err(error) = self.task.await {

@@ -6,201 +6,206 @@ use hay_common::limits::{CUT_BYTES_MIN, FILE_CHUNKS_MAX, KIB, MIB};
 
 // ---- HTTP ----
 
-/// Bytes of all request headers together.
+/// Total bytes of a request's headers.
 pub const HTTP_HEADER_BYTES_MAX: usize = 32 * KIB;
-/// Request headers.
+/// Number of request headers.
 pub const HTTP_HEADERS_MAX: usize = 100;
-/// Bytes of a JSON body.
+/// Size of a JSON body.
 pub const HTTP_JSON_BYTES_MAX: usize = 64 * KIB;
-/// A body up to this size needs no chunk slot.
+/// Largest small body, which needs no chunk slot.
 pub const SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
-/// Chunks of one upload in flight at once.
+/// Chunks in flight per upload.
 pub const UPLOAD_CHUNKS_IN_FLIGHT: usize = 4;
-/// Bytes that one download prefetches.
+/// Read-ahead per download.
 pub const DOWNLOAD_PREFETCH_BYTES: usize = 2 * MIB;
-/// Ranges of a file that one request may ask for; a header that lists more is ignored.
+/// Ranges per request. A `Range` header with more is ignored.
 pub const RANGES_MAX: usize = 64;
-/// Ranges with no more than this between them are sent as one: what stands around a part is as long.
+/// Ranges at most this far apart are merged, since the framing of a part is about as long.
 pub const RANGES_JOINED_BYTES: u64 = 128;
-/// Archives that a gateway sends at once …
+/// Archives that a gateway streams at once.
 pub const ARCHIVES_MAX: usize = 64;
-/// … each of which reads so many small files ahead.
+/// Small files that each archive reads ahead.
 pub const ARCHIVE_FILES_AHEAD: usize = 4;
-/// What the zip files among them have to remember until their ends, together: some 100 bytes for each entry.
+/// Total memory for the indexes of all zip archives in flight. Each entry takes about 100 bytes.
 pub const ARCHIVE_INDEX_BYTES_MAX: usize = 16 * MIB;
-/// A body that holds a chunk slot loses it below this rate …
+/// Minimum rate of a request body. A slower body loses its buffer.
 pub const BODY_BYTES_PER_S_MIN: u64 = 4 * KIB as u64;
-/// … over this window.
+/// Window over which the minimum rate is measured.
 pub const BODY_RATE_WINDOW: Duration = Duration::from_secs(30);
-/// Bytes of a bearer token.
+/// Length of a bearer token.
 pub const TOKEN_BYTES_MAX: usize = 512;
-/// How long a graceful shutdown waits for what is in flight.
+/// How long a graceful shutdown waits for requests in flight.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
 // ---- gateway buffers ----
 
-/// Of the chunk budget, the share that larger bodies take as they arrive, without a slot, in percent; the rest is slots.
+/// Percentage of the chunk budget for growing buffers, which need no slot. Slots get what the pools leave.
 pub const CHUNK_BUDGET_OPEN_PERCENT: usize = 25;
-/// Of the chunk budget, the share for chunks that are being compressed, in percent: it is taken from the slots.
+/// Percentage of the chunk budget for compression and encryption output. It is taken from the slots.
 pub const CHUNK_BUDGET_CODING_PERCENT: usize = 12;
-/// Buffers of whole chunks that are kept for the next ones, within the budget …
+/// Full-size chunk buffers kept for reuse, within the budget.
 pub const CHUNK_BUFFERS_SPARE_MAX: usize = 2;
-/// … until none was needed for so long.
+/// Spare buffers are freed after being unused for this long.
 pub const CHUNK_BUFFERS_KEPT: Duration = Duration::from_secs(1);
-/// Chunks that are compressed on threads at once, and as many that are decoded: each has a context of some 200 KiB beside its
-/// bytes. So many contexts are kept for the next ones.
+/// Chunks encoded on threads at once; as many can be decoded. Each needs a context of about 200 KiB besides
+/// its data. Also the number of contexts kept for reuse.
 pub const CODEC_CONTEXTS_MAX: usize = 8;
-/// When buffers run short, a body that nothing came from for this long may lose its buffer.
+/// Under memory pressure, a body that has been idle for this long may lose its buffer.
 pub const BODY_PRESSURE_IDLE: Duration = Duration::from_secs(1);
-/// When slots run short, a body that nothing came from for this long gives its slot back and keeps its bytes.
+/// When slots are scarce, a body that has been idle for this long gives up its slot but keeps its data.
 pub const BODY_PARK_IDLE: Duration = Duration::from_millis(10);
-/// A piece that every download may hold, whatever others hold. What is no longer than this is read in one piece.
+/// Size of the piece that any download may hold regardless of the budget. Shorter ranges are read in one
+/// piece.
 pub const DOWNLOAD_PIECE_BYTES: usize = 64 * KIB;
-/// Chunks that all downloads know before they need them, so that whoever reads a long file gets all of it though it is removed meanwhile:
-/// those of half a TiB, in some 9 MiB.
+/// Manifest entries that all downloads together may prefetch, so that a large file can be read to its end
+/// even if it is deleted meanwhile. Covers 512 GiB of data in about 9 MiB.
 pub const DOWNLOAD_CHUNKS_KNOWN_MAX: usize = 64 * 1024;
-/// Bytes of answers that were made as a whole and wait for their clients, of all together; those no longer than [`DOWNLOAD_PIECE_BYTES`] don't
-/// count.
+/// Total size of buffered responses waiting for their clients. Responses up to [`DOWNLOAD_PIECE_BYTES`] do
+/// not count.
 pub const ANSWERS_BYTES_MAX: usize = 64 * MIB;
-/// A client that takes no byte of an answer for this long is cut off.
+/// A client that reads nothing of a response for this long is disconnected.
 pub const HTTP_WRITE_STALL: Duration = Duration::from_secs(300);
-/// Bytes of a refused body that are read and dropped, so that the client sees the answer.
+/// Bytes of a rejected body that are read and discarded, so that the client sees the response.
 pub const DRAINED_BODY_BYTES_MAX: usize = 64 * MIB;
-/// How long the answer waits for the rest of a body that nobody wants: the connection can be used again then.
+/// How long a response waits for the rest of an unneeded body, so that the connection can be reused.
 pub const UNREAD_BODY_PATIENCE: Duration = Duration::from_millis(100);
-/// How long a refused body is read for.
+/// How long a rejected body is drained.
 pub const DRAINED_BODY_TIME: Duration = Duration::from_secs(5);
-/// HTTP/2 streams of one connection.
+/// Concurrent HTTP/2 streams per connection.
 pub const HTTP2_STREAMS_MAX: u32 = 64;
-/// Bytes of a body that an HTTP/2 client may send ahead on one stream.
+/// HTTP/2 flow-control window per stream.
 pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 64 * KIB as u32;
 
-// ---- filer, its queries and background ----
+// ---- keys, tokens and external issuers ----
 
-/// How long the secret that a key had before is good, unless somebody says how long.
+/// Default time for which a key's old secret remains valid after a rotation.
 pub const KEY_OVERLAP_DEFAULT: Duration = Duration::from_secs(24 * 3600);
-/// How long a bearer token is good that is issued for a key, unless somebody says how long.
+/// Default lifetime of a temporary token.
 pub const ISSUED_TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(3600);
-/// Issuers of tokens that a gateway takes.
+/// External token issuers per gateway.
 pub const OIDC_ISSUERS_MAX: usize = 8;
-/// Bytes of a token that an issuer has signed.
+/// Length of an external issuer's token.
 pub const OIDC_TOKEN_BYTES_MAX: usize = 16 * KIB;
-/// Bytes of each document that an issuer is asked for.
+/// Size of each document fetched from an issuer.
 pub const OIDC_DOCUMENT_BYTES_MAX: usize = 256 * KIB;
-/// Keys of one issuer; further ones are not looked at.
+/// Signing keys per issuer. Further keys are ignored.
 pub const OIDC_KEYS_MAX: usize = 64;
-/// How long an issuer may take to tell its keys.
+/// Timeout for fetching an issuer's keys.
 pub const OIDC_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// An issuer is asked for its keys so often …
+/// Interval at which an issuer's keys are refreshed.
 pub const OIDC_KEYS_FRESH: Duration = Duration::from_secs(600);
-/// … and for one that is not among them no sooner than so long after it was last asked for such a one. Whoever shows one waits for that.
+/// Minimum interval between fetches triggered by an unknown key. A request with such a key waits for the
+/// fetch.
 pub const OIDC_ASK_PAUSE: Duration = Duration::from_secs(1);
-/// So long the keys of an issuer are good that does not tell them any more.
+/// How long cached keys remain valid while they cannot be refreshed.
 pub const OIDC_KEYS_KEPT: Duration = Duration::from_secs(24 * 3600);
-/// Requests that wait for issuers to tell their keys.
+/// Requests waiting for issuers' keys.
 pub const OIDC_WAITING_MAX: usize = 64;
-/// So far the clocks of an issuer and of a gateway may differ.
+/// Allowed clock skew between an issuer and a gateway.
 pub const OIDC_LEEWAY: Duration = Duration::from_secs(60);
 
-// ---- filer, shares between tenants ----
+// ---- shares between tenants ----
 
-/// Passwords of shares that one gateway hashes at once: each takes some tenths of a second of a processor.
+/// Share passwords that a gateway hashes at once. Each takes a few tenths of a second of CPU time.
 pub const SHARE_PASSWORDS_AT_ONCE: usize = 1;
-/// Requests of one gateway that wait for that, or are at it; further ones are answered 503.
+/// Requests per gateway that are hashing a password or waiting to. Further requests get 503.
 pub const SHARE_PASSWORDS_WAITING_MAX: usize = 32;
 
-// ---- gateway, against those who hold on to things ----
+// ---- protection against clients that hold resources ----
 
-/// Tokens of which a gateway remembers whose tenant's they are.
+/// Tokens whose tenant a gateway caches.
 pub const CALLERS_KNOWN_MAX: usize = 16 * 1024;
-/// Uploads whose bodies are being received, at once; further ones are answered 503.
+/// Uploads being received at once. Further uploads get 503.
 pub const HTTP_BODIES_MAX: usize = 4_096;
-/// A connection without requests is closed after this long.
+/// Time after which an idle connection is closed.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// When all connections are taken, one that has rested for this long gives its place to who comes …
+/// At the connection limit, a connection that has been idle for this long may be evicted for a new one.
 pub const HTTP_REST_MIN: Duration = Duration::from_secs(1);
-/// … and so many do at once, those that have rested longest: looking for them takes time.
+/// Connections evicted at once, longest idle first. Batching amortises the scan.
 pub const HTTP_PLACES_CLEARED: usize = 64;
-/// A body waits this long for room in the buffers before it is answered 503.
+/// How long a body waits for buffer memory before it gets 503.
 pub const BODY_ROOM_WAIT: Duration = Duration::from_secs(60);
-/// Bytes of heads that are not complete yet, of all connections; beyond it only short heads are read on.
+/// Total bytes of partially received request headers on all connections. Beyond this, only short ones are
+/// read.
 pub const HTTP_HEADS_BYTES_MAX: usize = 32 * MIB;
-/// A head of no more bytes than this is read on whatever the others hold.
+/// Request headers up to this size are read regardless of that total.
 pub const HTTP_HEAD_SHORT_BYTES: usize = 4 * KIB;
-/// When buffers run short, a body below this rate …
+/// Under memory pressure, a body below this rate may lose its buffer.
 pub const BODY_PRESSURE_BYTES_PER_S: u64 = 64 * KIB as u64;
-/// … over this window may lose its buffer.
+/// Window over which the rate under memory pressure is measured.
 pub const BODY_PRESSURE_WINDOW: Duration = Duration::from_secs(5);
 
-// ---- gateway, bodies set aside ----
+// ---- spilling to disk ----
 
-/// Bytes of half-received chunks that one gateway keeps in files while others need the memory.
+/// Bytes of partial chunks that a gateway may spill to disk.
 pub const ASIDE_BYTES_MAX: usize = 1 << 30;
-/// Half-received chunks that are written to files at once.
+/// Concurrent spill writes.
 pub const ASIDE_WRITES_MAX: usize = 4;
-/// A buffer below this many bytes is not worth a file while there are larger ones.
+/// Smaller buffers are not spilled while larger ones are available.
 pub const ASIDE_WORTH_BYTES: usize = 8 * KIB;
-/// The first buffer of a body after it was set aside: one that stalls again soon holds no more than this.
+/// Size of a body's first buffer after a spill, so that one that stalls again holds little memory.
 pub const ASIDE_TAIL_BYTES: usize = 4 * KIB;
-/// Nothing is set aside when less than this would be left above the free-space reserve.
+/// Spilling stops if it would leave less than this above the free-space reserve.
 pub const ASIDE_SPARE_BYTES: u64 = 64 * MIB as u64;
-/// After a buffer could not be set aside, none is tried for this long.
+/// How long spilling is suspended after a failed write.
 pub const ASIDE_PAUSE: Duration = Duration::from_secs(1);
 
-// ---- places of volumes, and who leads ----
+// ---- read retries ----
 
-/// A read that fails for the moment is tried again for this long.
+/// How long a read is retried after transient failures.
 pub const READ_PATIENCE: Duration = Duration::from_secs(8);
 
 // ---- change feeds ----
 
-/// How long a request may wait for the next change.
+/// Maximum time that a request may wait for the next change.
 pub const CHANGES_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Bytes of a gRPC request for a stream of changes: a path and a place.
+/// Size of a gRPC request for a change stream, which holds a path and a cursor.
 pub const CHANGES_REQUEST_BYTES_MAX: usize = 8 * KIB;
 
-// ---- backups of the metadata ----
+// ---- metadata backups ----
 
-/// What a backup needs is kept for so long, in log time, unless told otherwise.
+/// Default retention of the data that a backup references, in log time.
 pub const BACKUP_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-// ---- uploads that take several requests ----
+// ---- resumable uploads ----
 
-/// How long an upload is kept by default after its last piece arrived, in log time.
+/// Default lifetime of an upload after it last received data, in log time.
 pub const UPLOAD_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Ranges of an upload that one answer names.
+/// Ranges of received chunks per response.
 pub const UPLOAD_RANGES_MAX: usize = 1_000;
-/// How often an upload is completed anew into which something came meanwhile.
+/// How often completion starts over because the upload changed meanwhile.
 pub const UPLOAD_COMPLETED_AGAIN_MAX: usize = 8;
 
-// ---- chunks that end where their content says so ----
+// ---- content-defined chunking ----
 
 /// The typical size of a content-defined chunk. None exceeds `CHUNK_BYTES_MAX`.
 pub const CUT_BYTES_USUAL: usize = 2 * MIB;
-/// So much of a file is cut so. Behind it chunks are full, and a file that is known to be longer has no others: there are only so many in one.
+/// Content-defined chunking applies to this much of a file, to respect the limit on chunks per file. The rest
+/// gets fixed chunks, as does all of a file declared to be longer.
 pub const CUT_FILE_BYTES_MAX: u64 = 1 << 40;
 const _: () = assert!(CUT_FILE_BYTES_MAX / CUT_BYTES_MIN as u64 <= FILE_CHUNKS_MAX as u64);
-/// A file that came by several requests is read once more for it, when it is complete, if it has no more bytes.
+/// Largest resumable upload that is reread and rechunked at completion.
 pub const CUT_ANEW_BYTES_MAX: u64 = 64 << 30;
-/// So many files are at once by one gateway, and one of each tenant: the others wait.
+/// Uploads that a gateway rechunks at once, at most one per tenant. Others wait.
 pub const CUT_ANEW_AT_ONCE: usize = 2;
 
-// ---- files made of others ----
+// ---- server-side copy, concatenation and patching ----
 
-/// A smaller chunk becomes one with what comes beside it, so that many small appends don't make a file of crumbs.
+/// A smaller chunk at a seam is merged with its neighbour, so that many small appends do not fragment a file.
 pub const COMPOSED_CHUNK_BYTES_MIN: usize = MIB;
-/// So many pages of a list of chunks are read at once, and counted by as many commands.
+/// Manifest pages read at once, and concurrent commands that reference their chunks.
 pub const COMPOSED_PAGES_AT_ONCE: u64 = 8;
 
 // ---- encryption ----
 
-/// A gateway looks this often for keys to work on.
+/// Interval at which a gateway polls for content keys to rewrap.
 pub const KEYS_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
-/// Secrets that a gateway has opened and keeps in memory.
+/// Unwrapped secrets that a gateway caches.
 pub const SECRETS_KNOWN_MAX: usize = 4_096;
-/// For so long: whoever loses the right to use a master key loses what it opens.
+/// Lifetime of a cached secret. A gateway that loses access to a master key can decrypt for at most this
+/// long.
 pub const SECRETS_KNOWN: Duration = Duration::from_secs(300);
-/// How long Vault may take to answer.
+/// Timeout of a Vault request.
 pub const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Its answers are some hundred bytes.
+/// Size of a Vault response. Normal ones have a few hundred bytes.
 pub const VAULT_ANSWER_BYTES_MAX: usize = 16 * KIB;

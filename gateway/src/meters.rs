@@ -1,11 +1,11 @@
-//! Counters and histograms, made once: a request touches handles only.
+//! Counters and histograms. They are registered once, so requests only use their handles.
 
 use std::time::Duration;
 
 use http::StatusCode;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-/// Routes as metrics name them.
+/// Values of the `route` label in metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RouteLabel {
     Put,
@@ -45,22 +45,22 @@ impl RouteLabel {
 }
 
 struct RouteMeters {
-    // By the first digit of the status, from 2.
+    // Indexed by status class, starting at 2xx.
     statuses: [Counter; 4],
     seconds: Histogram,
     inner_calls: Counter,
 }
 
-/// All meters of a gateway.
+/// A gateway's metric handles.
 pub(crate) struct Meters {
     routes: [RouteMeters; 8],
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
     pub(crate) own_chunks: Counter,
     pub(crate) appended_chunks: Counter,
-    /// Came with their puts: stored by the filer, unless the tenant owned them.
+    /// Chunks sent with their commit. The filer stores them unless the tenant already has them.
     pub(crate) staged_chunks: Counter,
-    /// Of what was appended: as it came, and as needles hold it.
+    /// Appended bytes before encoding. `stored_bytes` counts them after encoding.
     pub(crate) content_bytes: Counter,
     pub(crate) stored_bytes: Counter,
     pub(crate) hedges: Counter,
@@ -69,7 +69,7 @@ pub(crate) struct Meters {
 }
 
 impl Meters {
-    /// Registers them with the recorder that is installed now.
+    /// Registers the metrics with the currently installed recorder.
     pub(crate) fn new() -> Self {
         let route = |label: RouteLabel| {
             let route = label.name();
@@ -95,7 +95,7 @@ impl Meters {
         }
     }
 
-    /// One answered request; `seconds` until its head was ready.
+    /// Records a request. `took` is the time until the response headers were ready.
     pub(crate) fn answered(&self, route: RouteLabel, status: StatusCode, took: Duration, inner_calls: u32) {
         let Some(meters) = self.routes.get(route as usize) else { return };
         let class = usize::from(status.as_u16() / 100).saturating_sub(2);

@@ -1,6 +1,7 @@
-//! Passwords of shares. What the filer keeps of one is made here, slowly, where nobody waits for it but who sent it.
+//! Hashes share passwords. The slow hash runs in the gateway, so that it delays no filer commands.
 //!
-//! The salt follows from the share's reference, which nobody keeps either. So whoever has stolen the metadata can't even begin to try passwords.
+//! The salt is derived from the share's reference, which is not stored either. Stolen metadata is therefore
+//! not enough to guess passwords offline.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -16,18 +17,19 @@ use crate::app::App;
 use crate::limits::{SHARE_PASSWORDS_AT_ONCE, SHARE_PASSWORDS_WAITING_MAX};
 use crate::portions::Portions;
 
-/// Rounds of PBKDF2 with HMAC-SHA-256, as OWASP advises. With another number no password fits any more.
+/// PBKDF2-HMAC-SHA-256 iterations, as OWASP recommends. Changing this invalidates all stored passwords.
 const ROUNDS: NonZeroU32 = match NonZeroU32::new(600_000) {
     Some(rounds) => rounds,
     None => NonZeroU32::MIN,
 };
 
-/// Hashes passwords, a few at once: further ones wait for their turn.
+/// Hashes passwords with limited concurrency. Further requests wait.
 pub(crate) struct Passwords {
     turns: Arc<Semaphore>,
-    /// One permit for each request that waits. Each has a place among the requests in work, too, and those are for everybody.
+    /// One permit per waiting request. This is limited because each also holds one of the gateway's shared
+    /// request permits.
     places: Arc<Semaphore>,
-    /// What each tenant has of them.
+    /// Each tenant's share of those permits.
     portions: Portions<TenantId>,
 }
 
@@ -43,10 +45,11 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// What the filer knows a share's password by, for somebody of a tenant.
+    /// Returns the hash that the filer stores for a share's password. The work counts against `tenant`.
     ///
     /// # Errors
-    /// `invalid_argument` for one that is empty or too long; `overloaded` where too many wait.
+    /// Returns `invalid_argument` for an empty or overlong password, and `overloaded` if too many requests
+    /// are waiting.
     pub(crate) async fn hash(
         &self,
         tenant: TenantId,
@@ -69,7 +72,8 @@ impl Passwords {
         let _place = App::enter(&self.places)?;
         let failed = || Failure::new(ErrorCode::Internal, "a password could not be hashed");
         let turn = Arc::clone(&self.turns).acquire_owned().await.map_err(|_| failed())?;
-        // Whoever sent it may be gone before it is done, and others must not begin by that: so the turn goes with the work.
+        // The permit moves into the job, so that a client disconnect does not let another hash start before
+        // this one ends.
         let work = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             work()

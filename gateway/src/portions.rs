@@ -1,5 +1,6 @@
-//! Places that all callers share, of which none takes all: whoever has very many requests in work is refused more of them while others still come in. That is
-//! said of tenants, however many tokens one has, and within a tenant of its tokens.
+//! Fair sharing of concurrency limits. A tenant may hold at most 75% of the permits, however many tokens it
+//! has, and a token at most 75% of its tenant's share. A busy caller is thus rejected while others are still
+//! admitted.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -10,13 +11,13 @@ use hay_common::ids::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// How many places of one kind each caller has.
+/// Counts the permits that each caller holds of one limit.
 pub(crate) struct Portions<K: Eq + Hash> {
     each: usize,
     taken: Arc<Mutex<HashMap<K, usize>>>,
 }
 
-/// Places of a caller's, until it is dropped.
+/// Permits held by one caller, released on drop.
 pub(crate) struct Portion<K: Eq + Hash> {
     of: K,
     places: usize,
@@ -24,15 +25,15 @@ pub(crate) struct Portion<K: Eq + Hash> {
 }
 
 impl<K: Eq + Hash + Copy> Portions<K> {
-    /// Each caller has at most three of four places; of very few, all.
+    /// Allows each caller three quarters of `places`, rounded up.
     pub(crate) fn of(places: usize) -> Self {
         Self { each: places - places / 4, taken: Arc::default() }
     }
 
-    /// So many places for somebody, or all that he may have where those are fewer.
+    /// Takes `places` permits for a caller, capped at the per-caller maximum.
     ///
     /// # Errors
-    /// `overloaded` where he would have more than one may.
+    /// Returns `overloaded` if the caller would exceed its share.
     pub(crate) fn take(&self, of: K, places: usize) -> Result<Portion<K>, Failure> {
         let places = places.min(self.each);
         let mut taken = self.taken.lock();
@@ -59,38 +60,39 @@ impl<K: Eq + Hash> Drop for Portion<K> {
     }
 }
 
-/// Places of one kind, by who has them.
+/// One concurrency limit, with per-tenant and per-token shares.
 pub(crate) struct Shared {
     all: Arc<Semaphore>,
-    /// With less than these left it matters whose the others are.
+    /// Tenant shares are enforced once fewer than this many permits are free.
     plenty: usize,
     tenants: Portions<TenantId>,
     tokens: Portions<[u8; 32]>,
 }
 
-/// Some of them, until it is dropped.
+/// Permits counted against a token and its tenant, released on drop.
 pub(crate) struct Taken {
     _of_tenant: Option<Portion<TenantId>>,
     _of_token: Portion<[u8; 32]>,
 }
 
 impl Shared {
-    /// Those of `all`, which are `places`.
+    /// Tracks shares of the semaphore `all`, which has `places` permits.
     pub(crate) fn of(all: &Arc<Semaphore>, places: usize) -> Self {
         let tenants = Portions::of(places);
         let tokens = Portions::of(tenants.each);
         Self { all: Arc::clone(all), plenty: places - places / 8, tenants, tokens }
     }
 
-    /// Whether more than an eighth is taken. Until then nobody asks whose they are, so a tenant may have that much beside its portion.
+    /// Whether more than an eighth of the permits are taken. Until then tenants are not looked up, so a
+    /// tenant may hold that many in addition to its share.
     pub(crate) fn is_scarce(&self) -> bool {
         self.all.available_permits() < self.plenty
     }
 
-    /// So many places for the holder of a token, and for his tenant where that is known.
+    /// Counts `places` permits against a token, and against its tenant if that is known.
     ///
     /// # Errors
-    /// `overloaded` where either would have more than one may.
+    /// Returns `overloaded` if either would exceed its share.
     pub(crate) fn take(
         &self,
         (token, tenant): ([u8; 32], Option<TenantId>),

@@ -1,15 +1,16 @@
-//! Bearer tokens of a short life, which are issued for a key and stand for it.
+//! Temporary bearer tokens, each of which acts as the API key it was issued for.
 //!
 //! ```text
-//! hayt_ and in hexadecimal:
+//! hayt_ followed by, in hexadecimal:
 //! version (1) │ salt (16) │ cluster (16) │ expiry in ms (8) │ masked (32) │ tag (32)
 //!
-//! masked = SHA-256 of the key's own token ⊕ HMAC-SHA-256(one secret of the cluster, salt)
-//! tag    = HMAC-SHA-256(another secret of the cluster, all that stands before it)
+//! masked = SHA-256 of the key's own token ⊕ HMAC-SHA-256(cluster masking secret, salt)
+//! tag    = HMAC-SHA-256(cluster signing secret, all preceding fields)
 //! ```
 //!
-//! There is one algorithm, and no field that names one. A token is verified without a call, and then the filer is asked as for the key itself: so
-//! what is revoked opens nothing from the commit on, whatever was issued for it. What the filer knows a key by the holder of a token does not learn.
+//! There is one algorithm, and no field selects it. The gateway verifies a token locally, and the filer then
+//! checks the underlying key. Revoking a key therefore invalidates its temporary tokens with the commit. The
+//! mask hides the key's hash from the token's holder.
 
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
@@ -18,17 +19,17 @@ use hay_common::random::Random;
 use hay_proto::rpc::credential::ClusterKey;
 use ring::hmac::{self, HMAC_SHA256};
 
-/// Stands in front, so that nobody takes one for a key.
+/// Distinguishes a temporary token from an API key.
 const PREFIX: &str = "hayt_";
 const VERSION: u8 = 1;
 const SALT_BYTES: usize = 16;
-/// All before the tag.
+/// Length of the fields that the tag covers.
 const SIGNED_BYTES: usize = 1 + SALT_BYTES + 16 + 8 + 32;
 const TAG_BYTES: usize = 32;
 
-/// Issues tokens, and verifies them.
+/// Issues and verifies temporary tokens.
 pub(crate) struct Tokens {
-    /// For whom they are.
+    /// The cluster for which tokens are valid.
     audience: ClusterId,
     signs: hmac::Key,
     masks: hmac::Key,
@@ -44,7 +45,7 @@ impl Tokens {
         }
     }
 
-    /// The same with the mask of `salt`, and back.
+    /// XORs `hash` with the mask for `salt`. This is its own inverse.
     fn mask(&self, hash: [u8; 32], salt: &[u8; SALT_BYTES]) -> [u8; 32] {
         let mask = hmac::sign(&self.masks, salt);
         let mut masked = hash;
@@ -52,7 +53,7 @@ impl Tokens {
         masked
     }
 
-    /// A token that stands for the key behind `token_hash`.
+    /// Issues a token for the key with the hash `token_hash`.
     pub(crate) fn issue(&self, token_hash: [u8; 32], expires_ms: u64, random: &dyn Random) -> String {
         let mut salt = [0; SALT_BYTES];
         random.fill(&mut salt);
@@ -67,10 +68,11 @@ impl Tokens {
         format!("{PREFIX}{}", hex::encode(token))
     }
 
-    /// What the filer knows the key by that a token was issued for, and when that ends, in ms. `None`: it is no such token, but a key's own.
+    /// Verifies a temporary token. Returns its key's hash and its expiry in Unix milliseconds, or `None` if
+    /// it is not a temporary token.
     ///
     /// # Errors
-    /// `unauthenticated` where nobody issued it, or its time is over.
+    /// Returns `unauthenticated` if the token is forged, expired or from another cluster.
     pub(crate) fn verify(&self, token: &str, clock: &dyn Clock) -> Result<Option<([u8; 32], u64)>, Failure> {
         let Some(encoded) = token.strip_prefix(PREFIX) else { return Ok(None) };
         let refused = |why: &str| Failure::new(ErrorCode::Unauthenticated, why);
@@ -78,7 +80,7 @@ impl Tokens {
         let mut bytes = [0; SIGNED_BYTES + TAG_BYTES];
         hex::decode_to_slice(encoded, &mut bytes).map_err(|_| unknown())?;
         let (signed, tag) = bytes.split_at(SIGNED_BYTES);
-        // Takes as long wherever they differ.
+        // The comparison takes constant time.
         hmac::verify(&self.signs, signed, tag).map_err(|_| unknown())?;
         let (cluster, expires_ms, hash) = self.read(signed).ok_or_else(unknown)?;
         if cluster != self.audience {

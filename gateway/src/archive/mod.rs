@@ -1,4 +1,4 @@
-//! Folders as tar or zip files, written while they are sent. Here is what stands around the bytes of files, and no I/O.
+//! Streaming tar and zip writers. They produce the framing around file data and do no I/O.
 
 mod tar;
 mod zip;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use zip::Zip;
 
-/// What a folder is sent as.
+/// The archive format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ArchiveFormat {
@@ -19,7 +19,7 @@ pub(crate) enum ArchiveFormat {
 }
 
 impl ArchiveFormat {
-    /// The ending of its files' names.
+    /// The file name extension.
     pub(crate) fn ending(self) -> &'static str {
         match self {
             Self::Tar => "tar",
@@ -34,7 +34,7 @@ impl ArchiveFormat {
         }
     }
 
-    /// Bytes that it has to remember of an entry until its end, at most.
+    /// Upper bound on the bytes kept in memory for an entry until the archive ends.
     pub(crate) fn remembers(self, name: &str) -> usize {
         match self {
             Self::Tar => 0,
@@ -43,12 +43,12 @@ impl ArchiveFormat {
     }
 }
 
-/// Something that goes into an archive.
+/// An archive entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Member<'a> {
-    /// Its path in the archive; a directory's ends in a slash.
+    /// Path within the archive. A directory's path ends in a slash.
     pub(crate) name: &'a str,
-    /// Bytes of the file.
+    /// File size in bytes.
     pub(crate) size: u64,
     pub(crate) modified_ms: u64,
 }
@@ -63,9 +63,10 @@ impl Member<'_> {
     }
 }
 
-/// An archive that is being written. For each member its head is sent, the bytes of its file, which are shown to [`Archive::see`], and its end.
+/// An archive being written. For each entry, send its `head`, then its data, then its `tail`. The data must
+/// also be passed to [`Archive::see`].
 pub(crate) enum Archive {
-    /// Bytes that the file in work has.
+    /// Holds the size of the current file.
     Tar(u64),
     Zip(Zip),
 }
@@ -78,7 +79,7 @@ impl Archive {
         }
     }
 
-    /// What stands in front of a file's bytes, or for a directory.
+    /// Returns the header of a file or directory.
     pub(crate) fn head(&mut self, member: Member<'_>) -> Vec<u8> {
         match self {
             Self::Tar(size) => {
@@ -89,14 +90,14 @@ impl Archive {
         }
     }
 
-    /// The next bytes of the file.
+    /// Adds the next bytes of the current file to its checksum.
     pub(crate) fn see(&mut self, bytes: &[u8]) {
         if let Self::Zip(zip) = self {
             zip.see(bytes);
         }
     }
 
-    /// What stands behind its last byte.
+    /// Returns the bytes that follow the current file's data.
     pub(crate) fn tail(&mut self) -> Bytes {
         match self {
             Self::Tar(size) => tar::padding(*size),
@@ -104,7 +105,7 @@ impl Archive {
         }
     }
 
-    /// What stands behind the last member.
+    /// Returns the bytes that follow the last entry.
     pub(crate) fn end(self) -> Bytes {
         match self {
             Self::Tar(_) => tar::end(),

@@ -1,4 +1,4 @@
-//! tar, as POSIX has it since 2001: what an old header has no room for stands in one of its own in front of it.
+//! POSIX.1-2001 (pax) tar writer. Values that do not fit a ustar header go in a preceding extended header.
 
 use bytes::Bytes;
 use tar::{EntryType, Header};
@@ -6,12 +6,12 @@ use tar::{EntryType, Header};
 use super::Member;
 
 const BLOCK_BYTES: usize = 512;
-/// Sizes from this one on have no room in an old header.
+/// Smallest size that does not fit a ustar header.
 const SIZE_LARGE: u64 = 8 << 30;
-/// Neither have longer names.
+/// Longest name that fits a ustar header.
 const NAME_BYTES: usize = 100;
 
-/// The blocks in front of a member's bytes.
+/// Returns the header blocks of an entry.
 pub(super) fn head(member: Member<'_>) -> Vec<u8> {
     let mut records = Vec::new();
     if member.name.len() > NAME_BYTES || !member.name.is_ascii() {
@@ -40,14 +40,14 @@ fn block(kind: EntryType, member: Member<'_>) -> [u8; BLOCK_BYTES] {
     header.set_gid(0);
     header.set_size(member.size);
     header.set_mtime(member.modified_s());
-    // Only as much as there is room for: who reads the records in front knows the whole name.
+    // Truncate the name. The extended header has the full one.
     let end = member.name.floor_char_boundary(NAME_BYTES);
     header.as_old_mut().name.iter_mut().zip(member.name.bytes().take(end)).for_each(|(to, byte)| *to = byte);
     header.set_cksum();
     *header.as_bytes()
 }
 
-/// `LENGTH KEY=VALUE\n`, where the length is that of the whole line, itself included.
+/// Formats a pax record, `LENGTH KEY=VALUE\n`. The length covers the whole line, including its own digits.
 fn record(key: &str, value: &str) -> Vec<u8> {
     let rest = format!(" {key}={value}\n");
     let mut length = rest.len();
@@ -57,12 +57,12 @@ fn record(key: &str, value: &str) -> Vec<u8> {
     format!("{length}{rest}").into_bytes()
 }
 
-/// Two empty blocks.
+/// Returns the end-of-archive marker: two zero blocks.
 pub(super) fn end() -> Bytes {
     Bytes::from_static(&[0; 2 * BLOCK_BYTES])
 }
 
-/// What fills the last block of a member's bytes.
+/// Returns the padding for an entry's last block.
 pub(super) fn padding(size: u64) -> Bytes {
     let over = (size % BLOCK_BYTES as u64) as usize;
     end().slice(..(BLOCK_BYTES - over) % BLOCK_BYTES)

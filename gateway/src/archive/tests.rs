@@ -1,4 +1,4 @@
-//! Archives as real programs read them.
+//! Checks that other programs can read the generated archives.
 
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::*;
 /// 2026-01-31T08:15:30Z
 const MODIFIED_S: u64 = 1_769_847_330;
 
-/// What is in a member: bytes, or so many zeros, which a file of ours has no room for on the disk.
+/// An entry's data: literal bytes, or a run of zeros written as a hole to save disk space.
 #[derive(Clone, Copy)]
 enum Content<'a> {
     Bytes(&'a [u8]),
@@ -30,7 +30,7 @@ fn write(format: ArchiveFormat, to: &Path, members: &[(&str, Content<'_>)]) {
         file.write_all(&archive.head(Member { name, size, modified_ms: MODIFIED_S * 1_000 + 999 })).unwrap();
         match content {
             Text(bytes) => {
-                // As they come: in pieces.
+                // Feed the data in pieces, as a stream would.
                 bytes.chunks(3).for_each(|piece| archive.see(piece));
                 file.write_all(bytes).unwrap();
             }
@@ -45,7 +45,7 @@ fn write(format: ArchiveFormat, to: &Path, members: &[(&str, Content<'_>)]) {
     file.write_all(&archive.end()).unwrap();
 }
 
-/// What Python finds: name, size and time of each member, and the text of those that are short.
+/// Reads an archive with Python. Returns each entry's name, size, time and mode, and the text of short files.
 fn read(format: ArchiveFormat, archive: &Path) -> Value {
     let script = match format {
         ArchiveFormat::Tar => {
@@ -84,7 +84,7 @@ fn names_sizes_times_and_texts_are_read_back() {
         ("größe/数.txt", Text(b"hello")),
         (long.as_str(), Text(b"long")),
         (exact.as_str(), Text(b"exact")),
-        // Beyond what the old fields of either can say.
+        // These sizes exceed the original header fields of zip and tar.
         ("5 GiB", Zeros(5 << 30)),
         ("9 GiB", Zeros(9 << 30)),
         ("the last", Text(b"behind them")),
@@ -140,6 +140,6 @@ fn what_a_zip_file_remembers_is_no_more_than_was_said() {
         zip.tail();
     }
     let two = zip.end().len();
-    // 98 bytes lead to the index of a large one.
+    // The zip64 end records take 98 bytes.
     assert_eq!(two, 98 + 2 * ArchiveFormat::Zip.remembers(&name) - 8, "the first stands at 0");
 }

@@ -1,5 +1,6 @@
-//! zip, without compression, for a reader that can't be sent back: sizes and checksums stand behind the bytes, and once more in the index at the end.
-//! From 4 GiB on they stand in fields of their own (zip64). Numbers in parentheses are sections of PKWARE's APPNOTE 6.3.10.
+//! Streaming zip writer without compression. The output cannot seek, so sizes and checksums follow each
+//! file's data and are repeated in the central directory (the index). Values of 4 GiB or more use zip64
+//! fields. Numbers in parentheses are sections of PKWARE's APPNOTE 6.3.10.
 
 use bytes::BufMut;
 use crc32fast::Hasher;
@@ -8,38 +9,38 @@ use jiff::tz::TimeZone;
 
 use super::Member;
 
-/// What stands in a field that is too short for what it is to hold.
+/// Marks a 32-bit field whose real value is in a zip64 field.
 const ELSEWHERE: u32 = u32::MAX;
-/// A zip64 field as long as it gets (4.5.3), one with the time, and what an entry of the index has besides its name.
+/// Maximum size of an index entry without its name: zip64 field (4.5.3), timestamp field and fixed header.
 pub(super) const INDEXED_BYTES_MAX: usize = 28 + TIME_BYTES as usize + 46;
 const TIME_BYTES: u16 = 9;
 
 const NEEDS: u16 = 20;
 const NEEDS_ZIP64: u16 = 45;
-/// Made on Unix (4.4.2), so that the upper half of the attributes is a mode.
+/// Made on Unix (4.4.2), so the upper half of the attributes holds the file mode.
 const MADE_BY: u16 = 3 << 8 | NEEDS_ZIP64;
 /// Names are UTF-8 (4.4.4, bit 11).
 const UTF8: u16 = 1 << 11;
-/// Size and checksum stand behind the bytes (bit 3).
+/// Sizes and checksum follow the data (bit 3).
 const SIZES_BEHIND: u16 = 1 << 3;
 
-/// A zip file that is being written.
+/// A zip file being written.
 #[derive(Default)]
 pub(crate) struct Zip {
-    /// Bytes before what comes next.
+    /// Current offset in the archive.
     at: u64,
-    /// The entries of the index so far.
+    /// The central directory so far.
     index: Vec<u8>,
     count: u64,
     file: Option<File>,
 }
 
-/// The file in work.
+/// The file being written.
 struct File {
     name: String,
     size: u64,
     modified_s: u64,
-    /// Where its head stands.
+    /// Offset of its local header.
     head_at: u64,
     checksum: Hasher,
 }
@@ -53,7 +54,8 @@ impl File {
         self.name.ends_with('/')
     }
 
-    /// What head and index say alike (4.3.7, from the version on): all but what stands at the end of either.
+    /// Writes the fields common to the local header and the index entry (4.3.7), from the version to the name
+    /// length.
     fn fields(&self, checksum: u32, size: u32, to: &mut Vec<u8>) {
         to.put_u16_le(if self.is_large() { NEEDS_ZIP64 } else { NEEDS });
         to.put_u16_le(if self.is_directory() { UTF8 } else { UTF8 | SIZES_BEHIND });
@@ -64,22 +66,23 @@ impl File {
         to.put_u32_le(checksum);
         to.put_u32_le(size);
         to.put_u32_le(size);
-        // A path is short.
+        // Path length limits keep this within 16 bits.
         to.put_u16_le(self.name.len() as u16);
     }
 
-    /// The time to the second, which is the same everywhere: the other one is local, and of two seconds.
+    /// Writes the extended timestamp, in UTC seconds. The DOS time is local and has a resolution of two
+    /// seconds.
     fn exact_time(&self, to: &mut Vec<u8>) {
         to.put_u16_le(0x5455);
         to.put_u16_le(TIME_BYTES - 4);
         to.put_u8(1);
-        // It has a sign.
+        // The field is signed.
         to.put_i32_le(i32::try_from(self.modified_s).unwrap_or(i32::MAX));
     }
 }
 
 impl Zip {
-    /// What stands in front of a member's bytes (4.3.7). A directory is in the index after it.
+    /// Returns an entry's local header (4.3.7). A directory is added to the index immediately.
     pub(super) fn head(&mut self, member: Member<'_>) -> Vec<u8> {
         let file = File {
             name: member.name.to_owned(),
@@ -95,7 +98,7 @@ impl Zip {
         head.extend_from_slice(file.name.as_bytes());
         file.exact_time(&mut head);
         if file.is_large() {
-            // That it is there says how long the sizes behind the bytes are.
+            // The presence of the zip64 field signals that the data descriptor has 64-bit sizes.
             head.put_u16_le(1);
             head.put_u16_le(16);
             head.put_bytes(0, 16);
@@ -109,14 +112,14 @@ impl Zip {
         head
     }
 
-    /// The next bytes of the file.
+    /// Adds the next bytes of the current file to its checksum.
     pub(super) fn see(&mut self, bytes: &[u8]) {
         if let Some(file) = &mut self.file {
             file.checksum.update(bytes);
         }
     }
 
-    /// What stands behind the bytes (4.3.9).
+    /// Returns the data descriptor (4.3.9) and adds the file to the index.
     pub(super) fn tail(&mut self) -> Vec<u8> {
         let Some(file) = self.file.take() else { return Vec::new() };
         let checksum = file.checksum.clone().finalize();
@@ -132,7 +135,7 @@ impl Zip {
         tail
     }
 
-    /// Adds a member to the index (4.3.12).
+    /// Adds an entry to the index (4.3.12).
     fn enter(&mut self, file: &File, checksum: u32) {
         let short = |number: u64| u32::try_from(number).unwrap_or(ELSEWHERE);
         let mut elsewhere = Vec::with_capacity(24);
@@ -148,9 +151,9 @@ impl Zip {
         file.fields(checksum, short(file.size), index);
         let extra = if elsewhere.is_empty() { 0 } else { 4 + elsewhere.len() as u16 };
         index.put_u16_le(TIME_BYTES + extra);
-        // No comment, on the first disk, no text.
+        // No comment, first disk, binary data.
         index.put_bytes(0, 6);
-        // The mode, and DOS's own mark of a directory.
+        // The Unix mode and the DOS directory attribute.
         index.put_u32_le(if file.is_directory() { 0o040_755 << 16 | 0x10 } else { 0o100_644 << 16 });
         index.put_u32_le(short(file.head_at));
         index.extend_from_slice(file.name.as_bytes());
@@ -163,7 +166,7 @@ impl Zip {
         self.count += 1;
     }
 
-    /// The index and what leads to it.
+    /// Returns the index and the end records that point to it.
     pub(super) fn end(self) -> Vec<u8> {
         let Self { at, mut index, count, .. } = self;
         let length = index.len() as u64;
@@ -194,11 +197,11 @@ impl Zip {
     }
 }
 
-/// Time and date as DOS had them, in UTC (4.4.6). It knew no year before 1980, and none after 2107.
+/// Returns the DOS time and date in UTC (4.4.6), clamped to the years 1980 to 2107.
 fn dos_time(seconds: u64) -> (u16, u16) {
     let moment = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
     let at = moment.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).datetime();
-    // Each of them is small and not negative.
+    // These components are never negative.
     let small = |number: i8| u16::from(number.unsigned_abs());
     match at.year() {
         ..1980 => (0, 1 << 5 | 1),

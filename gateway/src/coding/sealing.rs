@@ -1,4 +1,4 @@
-//! Chunks are sealed on their way out, and opened on their way in.
+//! Encrypts chunks before they are stored, and decrypts them when they are read.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ fn not_coded(unopened: Unopened) -> Failure {
 }
 
 impl Coding {
-    /// Has the data of a chunk be sealed as they are to be stored. `hash`: that of the content.
+    /// Encrypts a chunk's data as its policy requires. `hash` is the content hash.
     ///
     /// # Errors
-    /// `key_unavailable`: then nothing is stored, rather than in the clear.
+    /// Returns `key_unavailable` if the secret cannot be unwrapped. There is no fallback to plaintext.
     pub(crate) async fn seal(
         self: &Arc<Self>,
         secrets: &Secrets,
@@ -31,7 +31,7 @@ impl Coding {
         if is == chunk.seal_with.as_ref().map(|with| (with.key.id, with.encryption)) {
             return Ok(());
         }
-        // What was said of it has changed since it was sealed.
+        // The policy has changed since the chunk was encrypted, so decrypt it first.
         if let Some((seal, key)) = chunk.codec.seal().zip(chunk.key.take()) {
             let of_bytes = chunk.data.len() as u32;
             let cover = Cover::new(0..data_bytes(of_bytes).map_err(not_coded)?, of_bytes);
@@ -50,10 +50,10 @@ impl Coding {
         Ok(())
     }
 
-    /// The data that a cover is for, from the bytes of the needle that it names.
+    /// Decrypts the range that `cover` describes, given the needle bytes that it specifies.
     ///
     /// # Errors
-    /// `corrupt`.
+    /// Returns `corrupt` if decryption fails.
     pub(crate) async fn open(
         self: &Arc<Self>,
         key: ContentKey,

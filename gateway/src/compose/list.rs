@@ -1,5 +1,5 @@
-//! The list of chunks of a new file while it is made. Chunks that its tenant has are counted once more; what is no whole chunk anywhere is gathered until it is one,
-//! and stored.
+//! Builds the manifest of a composed file. Chunks that the tenant already has gain a reference. Other bytes
+//! are buffered into new chunks and stored.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,45 +26,45 @@ use crate::limits::{COMPOSED_CHUNK_BYTES_MIN, COMPOSED_PAGES_AT_ONCE};
 use crate::memory::buffer::ChunkBuffer;
 use crate::resumable::stored::no_room;
 
-/// Chunks that are counted at once, by as many commands as these take.
+/// Number of chunks referenced at once, in concurrent commands.
 const RUN: usize = REFS_PER_ROW_MAX * COMPOSED_PAGES_AT_ONCE as usize;
 
-/// Whether a chunk stays as it is. Small ones become one with what comes beside them: whoever appends a little again and again would else have a file of
-/// crumbs.
+/// Whether a source chunk is reused unchanged. A small chunk at a seam is merged with its neighbour, so that
+/// repeated small appends do not fragment the file.
 fn stays(size: u32, (is_whole, is_beside): (bool, bool)) -> bool {
     is_whole && (!is_beside || size as usize >= COMPOSED_CHUNK_BYTES_MIN)
 }
 
-/// Which number a chunk has in the new file, and where it begins.
+/// A chunk's number and offset in the new file.
 #[derive(Debug, Clone, Copy, Default)]
 struct Place {
     number: u32,
     offset: u64,
 }
 
-/// The new file as commands name it.
+/// Context for the filer commands that build the new file.
 struct New {
     app: Arc<App>,
     target: Target,
     session: Arc<Session>,
     manifest: ManifestId,
-    /// Contents are encrypted where it is to stand: not every copy that the tenant has will do.
+    /// Whether the destination requires encryption, in which case not every existing copy can be reused.
     is_secret: bool,
-    /// Bytes that were stored for it.
+    /// Bytes newly stored for this file.
     stored_bytes: AtomicU64,
 }
 
 pub(super) struct List {
     new: Arc<New>,
-    /// Bytes that it will have.
+    /// Final size of the file in bytes.
     size: u64,
     root: RootBuilder,
     first: Option<Chunk>,
-    /// Bytes that are no chunk yet.
+    /// Buffered bytes that do not form a chunk yet.
     open: Option<ChunkBuffer>,
-    /// Chunks that are to be counted, and where the first of them stands.
+    /// Reused chunks that still need references, and the position of the first.
     run: (Place, Vec<LocatedChunk>),
-    /// The last chunk of new bytes, on its way.
+    /// The task that is storing the latest new chunk.
     storing: Option<JoinHandle<Result<(), Failure>>>,
 }
 
@@ -88,13 +88,13 @@ impl List {
         }
     }
 
-    /// Makes the file. What it was begun with is given up where it does not come to that.
+    /// Builds and publishes the file. The manifest is abandoned if it is not published.
     pub(super) async fn make(mut self, pieces: &[Piece], of: &[Original]) -> Result<Put, Failure> {
         let put = match self.fill(pieces).await {
             Ok(()) => self.publish(of).await,
             Err(failure) => Err(failure),
         };
-        // A reference in flight has its answer before the list is given up.
+        // Wait for any reference in flight before abandoning the manifest.
         let _ = self.settle().await;
         let New { app, target, session, manifest, stored_bytes, .. } = self.new.as_ref();
         let is_published = put.as_ref().is_ok_and(|put| put.entry.manifest == Some(*manifest));
@@ -109,7 +109,7 @@ impl List {
             if abandoned.is_err()
                 && let Err(failure) = filer.abandon_manifest(caller, session, *manifest).await
             {
-                // It expires by itself.
+                // The manifest will expire anyway.
                 tracing::debug!(code = %failure.code, "an unpublished manifest could not be given up");
             }
         }
@@ -128,7 +128,7 @@ impl List {
 
     async fn take_part(&mut self, part: &Part, is_last: bool) -> Result<(), Failure> {
         let new = Arc::clone(&self.new);
-        // What fits one small chunk needs no list.
+        // A file that fits one small chunk needs no manifest.
         let may_stay = self.size > COMPOSED_CHUNK_BYTES_MIN as u64
             && part.of.is_in_tree_of(&new.app, &new.target.caller).await?;
         let mut walk = Walk::begin(&new.app, part).await?;
@@ -147,7 +147,7 @@ impl List {
         self.count_run(&part.of).await
     }
 
-    /// The next chunk is one that a file has already.
+    /// Appends an existing chunk to the manifest.
     async fn keep(&mut self, of: &Origin, located: LocatedChunk) -> Result<(), Failure> {
         if let Some(open) = self.open.take() {
             self.store(open).await?;
@@ -161,7 +161,8 @@ impl List {
         if run.len() == RUN { self.count_run(of).await } else { Ok(()) }
     }
 
-    /// Has all chunks counted that wait for that. Batches may come in any order: each says where it belongs.
+    /// Adds references to all pending chunks. Each batch states its position, so batches may commit in any
+    /// order.
     async fn count_run(&mut self, of: &Origin) -> Result<(), Failure> {
         let (mut place, run) = std::mem::take(&mut self.run);
         let new = &self.new;
@@ -171,11 +172,11 @@ impl List {
             place.number += batch.len() as u32;
             place.offset += batch.iter().map(|located| u64::from(located.chunk.size)).sum::<u64>();
         }
-        // All of them have an answer, also where one fails.
+        // Wait for all batches, even if one fails.
         join_all(batches).await.into_iter().collect()
     }
 
-    /// Takes bytes over from a chunk that does not stay.
+    /// Copies bytes from a chunk that is not reused.
     async fn copy(&mut self, of: &Origin, wanted: Wanted) -> Result<(), Failure> {
         let Wanted { located, mut start, end } = wanted;
         while start < end {
@@ -199,7 +200,7 @@ impl List {
         Ok(())
     }
 
-    /// The buffer in which the next bytes go. It has all memory that it will need before anything is read.
+    /// Returns the buffer for the next bytes. Its memory is reserved in full before anything is read.
     async fn opened(&mut self) -> Result<ChunkBuffer, Failure> {
         if let Some(open) = self.open.take() {
             return Ok(open);
@@ -218,7 +219,7 @@ impl List {
         Ok(())
     }
 
-    /// Has bytes be a chunk. What follows is read while they are stored.
+    /// Stores a buffer as a chunk in the background, while the following data is read.
     async fn store(&mut self, open: ChunkBuffer) -> Result<(), Failure> {
         self.settle().await?;
         let (chunk, full) = sealed(open).await?;
@@ -235,7 +236,7 @@ impl List {
         }
     }
 
-    /// Gives a chunk its place behind all others.
+    /// Assigns a chunk the next position in the file.
     fn place(&mut self, chunk: Chunk) -> Result<Place, Failure> {
         let number = u32::try_from(self.root.chunk_count()).unwrap_or(u32::MAX);
         if number >= FILE_CHUNKS_MAX {
@@ -262,7 +263,7 @@ impl List {
         let root = std::mem::take(&mut self.root);
         let (count, size) = (root.chunk_count(), root.size());
         let content = match (count, root.finish()) {
-            // The list, given up after this, holds its reference until the file has one of its own.
+            // The manifest holds the reference until the file has its own, and is abandoned afterwards.
             (1, _) => Content::Chunk(ChunkRef { chunk: first, new_copy: None }),
             (count, Some(root_hash)) => Content::Manifest(ManifestRef {
                 id: self.new.manifest,
@@ -276,7 +277,7 @@ impl List {
     }
 }
 
-/// A buffer as a chunk on its way to a volume.
+/// Hashes a buffer and turns it into a chunk ready to be stored.
 async fn sealed(open: ChunkBuffer) -> Result<(Chunk, FullChunk), Failure> {
     let (data, share) = open.whole().await.map_err(no_room)?;
     let full = FullChunk::new(data.into(), Some(share), None);
@@ -290,7 +291,8 @@ impl New {
         self.app.deps.filer.add_references(token(&self.target.caller), &self.session, add).await
     }
 
-    /// Has the file count on chunks of another one. Of those that can't be relied on, or are not kept as they are to be here, the bytes are stored anew.
+    /// Adds references to another file's chunks. A chunk whose copy is unreliable or lacks the required
+    /// encryption is stored again.
     async fn count(&self, of: &Origin, batch: &[LocatedChunk], place: Place) -> Result<(), Failure> {
         let counted = |located: &LocatedChunk| ChunkRef { chunk: located.chunk, new_copy: None };
         let mut fit = if self.is_secret { self.fit(batch).await? } else { vec![true; batch.len()] };
@@ -318,7 +320,7 @@ impl New {
         Ok(())
     }
 
-    /// Which chunks the tenant has with a copy that will do here.
+    /// Returns, for each chunk, whether the tenant has a copy that is usable at the destination.
     async fn fit(&self, batch: &[LocatedChunk]) -> Result<Vec<bool>, Failure> {
         let hashes: Vec<ContentHash> = batch.iter().map(|located| located.chunk.hash).collect();
         let Target { caller, put } = &self.target;
@@ -335,7 +337,7 @@ impl New {
         Ok(())
     }
 
-    /// Makes a file of one chunk appear that no list holds, or of none.
+    /// Publishes an empty or single-chunk file, which needs no manifest.
     async fn publish_small(&self, open: Option<ChunkBuffer>, of: &[Original]) -> Result<Put, Failure> {
         let Some(open) = open else { return self.appear(Content::Empty, of).await };
         let (chunk, mut full) = sealed(open).await?;

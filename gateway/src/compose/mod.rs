@@ -1,7 +1,8 @@
-//! Files made of others on the server: copies, several that are joined, one with something appended or replaced (docs/design/large-files.md).
+//! Server-side copy, concatenation, append and overwrite (docs/design/large-files.md).
 //!
-//! All of them are one thing: a new list of chunks from parts of files and new bytes. Whole chunks of files in the same tree are counted once more, and no byte of
-//! them moves. What is cut is read and stored anew. Between trees all bytes move: that somebody has a content is no reason to let another have it.
+//! Each builds a new manifest from ranges of existing files and new bytes. Whole chunks in the same tree gain
+//! a reference, and no data moves. Partial chunks are read and stored again. Between trees all data is
+//! copied, because one tenant's reference to a content does not entitle another to it.
 
 mod list;
 mod part;
@@ -25,26 +26,27 @@ use crate::auth::Authenticated;
 use crate::ingest::behind::behind;
 use crate::portions::Taken;
 
-/// How often something is made anew because a file was changed that it is made of. Other gateways may append to it, too.
+/// Retry policy for a source that changed during the operation. Other gateways may be appending to it too.
 const AGAIN: RetryPolicy = RetryPolicy {
     attempts_max: 60,
     pause_first: Duration::from_millis(2),
     pause_max: Duration::from_millis(250),
 };
 
-/// A file that is to be made.
+/// The file to create or replace.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// Whoever asks, in the tree where it is to stand.
+    /// The caller, switched to the destination's tree.
     pub(crate) caller: Authenticated,
-    /// The put, but for its content.
+    /// The write, without its content.
     pub(crate) put: PutFile,
 }
 
-/// A place among the requests in work. It is to be kept until a file is made, also when the client goes away: else he could have any number of them made at once, and wait for none.
+/// Takes a request permit, to be held until the file is written even if the client disconnects. Otherwise a
+/// client could start unlimited work without waiting for it.
 ///
 /// # Errors
-/// `overloaded`.
+/// Returns `overloaded` if no permit is available.
 pub(crate) async fn keep_place(
     app: &App,
     caller: &Authenticated,
@@ -52,11 +54,11 @@ pub(crate) async fn keep_place(
     Ok((App::enter(&app.requests)?, app.place(&app.portions.requests, caller).await?))
 }
 
-/// Makes a file of other files, which may be changed meanwhile: then it is made anew. Asked once more under its `Idempotency-Key` it gives the first answer, whatever
-/// became of them.
+/// Runs `once`, and retries it if a source changed meanwhile. A retry under the same `Idempotency-Key`
+/// returns the first response, whatever has happened to the sources.
 ///
 /// # Errors
-/// What `once` says; `source_changed` where that goes on for too long.
+/// Returns the error of `once`, or `source_changed` when the attempts are exhausted.
 pub(crate) async fn settle<F>(app: &App, target: &Target, once: impl Fn() -> F) -> Result<Put, Failure>
 where
     F: Future<Output = Result<Put, Failure>>,
@@ -64,7 +66,7 @@ where
     if target.put.idempotency.is_some() {
         let ticket = app.deps.filer.session().await?.ticket();
         let asked = app.deps.filer.begin(token(&target.caller), &ticket, &target.put, None, None).await;
-        // What else is to be said of it is said below.
+        // Any error will recur in the attempt below.
         if let Ok(Begun::Finished(put)) = asked {
             return Ok(put);
         }
@@ -81,7 +83,7 @@ where
     }
 }
 
-/// Whether a refusal says that nothing was done, and that the same may go well a moment later.
+/// Whether the error means that nothing was done and a retry may succeed.
 fn may_pass(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -92,10 +94,11 @@ fn may_pass(code: ErrorCode) -> bool {
     )
 }
 
-/// Makes a file of `pieces`, which come from the files in `of`. With a link in its path it is made where that leads.
+/// Builds a file from `pieces`, which come from the files in `of`. A link in the destination path is
+/// followed.
 ///
 /// # Errors
-/// What the volumes or the filer say; `source_changed` where one of the files is not what it was.
+/// Returns `source_changed` if a source has changed, or any error from the volume servers or the filer.
 pub(crate) async fn make(
     app: &Arc<App>,
     target: &Target,
@@ -124,14 +127,15 @@ async fn make_at(app: &Arc<App>, target: &Target, pieces: &[Piece], of: &[Origin
         && part.of.is_in_tree_of(app, &target.caller).await?
     {
         match filer.compose(caller, &session.ticket(), (target.put.clone(), content), of.to_vec()).await {
-            // Its copies can't be relied on, or are not kept as they are to be here. The bytes are still to be had.
+            // The existing copies are unreliable or lack the required encryption. Their data can still be
+            // read and stored again.
             Err(gone) if gone.code == ErrorCode::CopyGone => {}
             done => return done,
         }
     }
     let mut is_secret = false;
     if size > COMPOSED_CHUNK_BYTES_MIN as u64 {
-        // Before anything moves.
+        // Check the write before any data is copied.
         match filer.begin(caller, &session.ticket(), &target.put, None, Some(size)).await? {
             Begun::Finished(put) => return Ok(put),
             Begun::Proceed { seal, .. } => is_secret = seal.is_some(),

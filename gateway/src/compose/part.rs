@@ -1,4 +1,4 @@
-//! Parts of files, read chunk by chunk.
+//! Byte ranges of source files, read chunk by chunk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,37 +19,37 @@ use crate::memory::buffer::ChunkBuffer;
 use crate::resumable::Ongoing;
 use crate::resumable::stored::{next_part, no_room, source_of};
 
-/// A page of a list of chunks, and the most bytes that it tells of.
+/// Number of chunks in a manifest page. `PAGE_BYTES` is the most data that a page can cover.
 const PAGE: u32 = REFS_PER_ROW_MAX as u32;
 const PAGE_BYTES: u64 = REFS_PER_ROW_MAX as u64 * CHUNK_BYTES_MAX as u64;
 
-/// What bytes are taken from.
+/// A source of bytes: a file or an upload.
 pub(crate) struct Origin {
     source: Source,
-    /// Who reads it, in the tree where it stands.
+    /// The reader, switched to the source's tree.
     caller: Authenticated,
     size: u64,
-    /// All that it holds, as another file of the same tree may hold it.
+    /// The whole content, in a form that another file in the same tree can share.
     content: Option<Content>,
 }
 
-/// Some of its bytes.
+/// A byte range of a source.
 #[derive(Clone)]
 pub(crate) struct Part {
     pub(super) of: Arc<Origin>,
     pub(super) start: u64,
-    /// One past the last.
+    /// Exclusive.
     pub(super) end: u64,
 }
 
-/// What a new file is made of, one behind the other.
+/// One of the consecutive pieces of a new file.
 #[derive(Clone)]
 pub(crate) enum Piece {
     Part(Part),
     Bytes(Bytes),
 }
 
-/// What a file has for its content. `None`: it is no file.
+/// Returns a file's content, or `None` if the entry is not a file.
 fn content_of(entry: &EntryInfo) -> Option<Content> {
     let root_hash = entry.content_hash?;
     Some(match entry.manifest {
@@ -65,10 +65,10 @@ fn content_of(entry: &EntryInfo) -> Option<Content> {
 }
 
 impl Origin {
-    /// A file, and what the filer compares it with when the new one is made.
+    /// Uses a file as a source. Also returns the version that the filer checks when it commits the new file.
     ///
     /// # Errors
-    /// `is_directory` for what holds no bytes.
+    /// Returns `is_directory` if the entry has no content.
     pub(crate) fn file(
         caller: Authenticated,
         path: String,
@@ -84,28 +84,28 @@ impl Origin {
         Ok((Arc::new(Self { source, caller, size: entry.size, content: content_of(entry) }), original))
     }
 
-    /// What has come of an upload.
+    /// Uses the received data of an upload as a source.
     pub(crate) fn upload(at: &Ongoing, upload: &Upload) -> Arc<Self> {
         let (source, size) = (source_of(upload), upload.seen.bytes);
         Arc::new(Self { source, caller: at.caller, size, content: None })
     }
 
-    /// `start..end` of it; nothing beyond its end.
+    /// Returns the range `start..end`, clamped to the source's size.
     pub(crate) fn part(self: &Arc<Self>, start: u64, end: u64) -> Piece {
         let end = end.min(self.size);
         Piece::Part(Part { of: Arc::clone(self), start: start.min(end), end })
     }
 
-    /// All of it.
+    /// Returns the whole source as a piece.
     pub(crate) fn whole(self: &Arc<Self>) -> Piece {
         self.part(0, self.size)
     }
 
-    /// Whether it stands in the tree that a caller means: then its chunks are that tree's.
+    /// Whether the source is in the tree that `caller` operates on, so that its chunks can be shared.
     pub(super) async fn is_in_tree_of(&self, app: &App, caller: &Authenticated) -> Result<bool, Failure> {
         match (self.caller.tree(), caller.tree()) {
             (one, other) if one == other => Ok(true),
-            // One is the caller's own, which may be named as well.
+            // One side is the caller's own tree, which the other may name explicitly.
             (None, Some(named)) | (Some(named), None) => {
                 Ok(app.whoami(caller).await?.principal.tenant == named)
             }
@@ -115,12 +115,12 @@ impl Origin {
 }
 
 impl Part {
-    /// The content of what it is a part of, where it is all of that.
+    /// Returns the source's content if this range covers all of it.
     pub(super) fn content(&self) -> Option<Content> {
         self.of.content.filter(|_| self.start == 0 && self.end == self.of.size)
     }
 
-    /// What of a chunk belongs to it.
+    /// Returns the overlap of a chunk with this range.
     pub(super) fn within(&self, located: LocatedChunk) -> Wanted {
         let inside = |at: u64| u32::try_from(at.saturating_sub(located.offset)).unwrap_or(u32::MAX);
         let (start, end) = (inside(self.start), inside(self.end.min(end_of(&located))));
@@ -141,7 +141,7 @@ impl Piece {
     }
 }
 
-/// What is told where a file is not what it was: whoever makes something of it looks at it anew.
+/// Maps errors caused by a changed source to `source_changed`, which makes the operation start over.
 pub(super) fn changed(failure: Failure) -> Failure {
     match failure.code {
         ErrorCode::NotFound | ErrorCode::IsDirectory | ErrorCode::NotDirectory => {
@@ -152,12 +152,12 @@ pub(super) fn changed(failure: Failure) -> Failure {
     }
 }
 
-/// The chunks of a part, in their order.
+/// Iterates over the chunks of a range, in order.
 pub(super) struct Walk<'a> {
     app: &'a App,
     part: &'a Part,
     known: VecDeque<LocatedChunk>,
-    /// The number of the first chunk that is not known yet, and where it begins.
+    /// Number of the first chunk not fetched yet. `at` is its offset.
     next: Option<u32>,
     at: u64,
 }
@@ -186,7 +186,7 @@ impl<'a> Walk<'a> {
         Ok(self.known.pop_front())
     }
 
-    /// Learns some pages at once: so many there are surely.
+    /// Fetches several manifest pages concurrently, but only as many as the range is certain to span.
     async fn look_ahead(&mut self) -> Result<(), Failure> {
         let (Some(manifest), Some(next)) = (self.part.of.source.manifest, self.next) else {
             return Err(gap(self.at));
@@ -224,7 +224,8 @@ fn gap(at: u64) -> Failure {
     Failure::new(ErrorCode::Corrupt, format!("the chunk list of a file has a hole at byte {at}"))
 }
 
-/// Reads a part of a chunk to the end of a buffer, which has the memory for it: whoever holds a download's never waits for more.
+/// Appends part of a chunk to a buffer. The buffer's memory must already be reserved, because a task that
+/// holds download memory must never wait for more.
 pub(super) async fn read_into(
     app: &App,
     of: &Origin,

@@ -1,4 +1,5 @@
-//! Who changes a part of a file waits for who does so already. Both would come through without that, too, but not at once: whoever finds the file changed begins anew.
+//! Per-file locks that serialise PATCH requests on one gateway. They are not needed for correctness, but
+//! avoid conflicts that would make a request start over.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,14 +8,14 @@ use hay_common::ids::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-/// Whose tree, and the path in it.
+/// A tree and a path in it.
 type Place = (TenantId, String);
 
-/// The files that are being changed.
+/// Locks of the files being changed.
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<HashMap<Place, Arc<tokio::sync::Mutex<()>>>>);
 
-/// A turn, until it is dropped. What is held goes first, and then what nobody waits for any more.
+/// A lock guard. Dropping it releases the lock, and then removes unused locks from the map.
 pub(crate) struct Turn<'t> {
     _held: OwnedMutexGuard<()>,
     _tidy: Tidy<'t>,
@@ -29,7 +30,7 @@ impl Drop for Tidy<'_> {
 }
 
 impl Turns {
-    /// Waits until nobody else changes the file through this gateway.
+    /// Waits until no other request on this gateway is changing the file.
     pub(crate) async fn take(&self, place: Place) -> Turn<'_> {
         let tidy = Tidy(self);
         let turn = Arc::clone(self.0.lock().entry(place).or_default());

@@ -1,8 +1,8 @@
-//! The rest of a long file's chunk list, learned while its first chunks go out.
+//! Prefetches the rest of a large file's manifest while its first chunks are sent.
 //!
-//! A file that is removed or replaced loses its list at once, and what it held stays for a while. Whoever was reading it by then gets all
-//! of it by what is known here. As long as the filer has the list it is asked for each page in its turn all the same: whoever may not
-//! read the file any more hears of it there.
+//! Deleting or replacing a file removes its manifest immediately, but its contents remain for the garbage
+//! collection grace period. The prefetched pages let a download in progress finish. While the manifest
+//! exists, each page is still requested again when it is needed, so that the filer rechecks access.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::plan::Plan;
 
-/// Pages that follow those of the plan.
+/// Prefetched manifest pages that follow those in the plan.
 #[derive(Default)]
 pub(crate) struct Ahead {
     pages: VecDeque<Page>,
-    /// When the list was found to be gone, on the monotonic clock.
+    /// When the manifest was found to be deleted, on the monotonic clock.
     gone_since: Option<Duration>,
 }
 
@@ -27,10 +27,10 @@ struct Page {
 }
 
 impl Ahead {
-    /// The number from which on chunks are to be learned, where the download needs more than are known.
+    /// Returns the number of the next chunk to prefetch, if the download needs more.
     pub(crate) fn wanted(&self, plan: &Plan) -> Option<u32> {
         if self.gone_since.is_some() {
-            // Nobody has any more of it.
+            // The manifest is gone, so nothing more can be fetched.
             return None;
         }
         match self.pages.back().and_then(|page| page.chunks.last()) {
@@ -40,12 +40,12 @@ impl Ahead {
         }
     }
 
-    /// Keeps a page.
+    /// Stores a page together with the permits that account for it.
     pub(crate) fn keep(&mut self, chunks: Vec<LocatedChunk>, places: OwnedSemaphorePermit) {
         self.pages.push_back(Page { chunks, _places: places });
     }
 
-    /// The page that begins with chunk `number`, if it is known. Nothing before it is needed any more.
+    /// Takes the page that starts with chunk `number`, if it was prefetched, and discards earlier pages.
     pub(crate) fn take(&mut self, number: u32) -> Option<Vec<LocatedChunk>> {
         while let Some(page) = self.pages.pop_front() {
             match page.chunks.first() {
@@ -57,7 +57,7 @@ impl Ahead {
         None
     }
 
-    /// Whether what the file held may still be there, now that its list is gone.
+    /// Records that the manifest is gone, and returns whether its contents are still within the grace period.
     pub(crate) fn is_in_time(&mut self, now: Duration) -> bool {
         now.saturating_sub(*self.gone_since.get_or_insert(now)) < GC_GRACE
     }

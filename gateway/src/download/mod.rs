@@ -1,4 +1,5 @@
-//! Files on their way out: located, read, verified by the volume servers, streamed with bounded read-ahead.
+//! Downloads: chunks are located, read from volume servers that verify them, and streamed with bounded
+//! read-ahead.
 
 pub(crate) mod ahead;
 pub(crate) mod multipart;

@@ -7,26 +7,26 @@ use http::HeaderValue;
 
 use crate::request::range::content_range;
 
-/// What stands around the parts.
+/// The framing of a multipart body.
 pub(crate) struct Multipart {
-    /// Nobody can know it before, so no file can hold it on purpose.
+    /// Random, so that a file cannot be crafted to contain it.
     boundary: String,
     content_type: HeaderValue,
     size: u64,
 }
 
 impl Multipart {
-    /// For parts of a file of `size` bytes.
+    /// Creates the framing for ranges of a file of `size` bytes.
     pub(crate) fn new(content_type: HeaderValue, size: u64, random: &dyn Random) -> Self {
         Self { boundary: format!("{:032x}", random.u128()), content_type, size }
     }
 
-    /// The type of the whole body.
+    /// The `Content-Type` of the whole body.
     pub(crate) fn media_type(&self) -> String {
         format!("multipart/byteranges; boundary={}", self.boundary)
     }
 
-    /// What stands in front of a part.
+    /// Returns the boundary and headers that precede a range.
     pub(crate) fn head(&self, part: &Range<u64>) -> Vec<u8> {
         let mut head = format!("\r\n--{}\r\nContent-Type: ", self.boundary).into_bytes();
         head.extend_from_slice(self.content_type.as_bytes());
@@ -35,12 +35,12 @@ impl Multipart {
         head
     }
 
-    /// What stands behind the last one.
+    /// Returns the closing boundary.
     pub(crate) fn end(&self) -> Vec<u8> {
         format!("\r\n--{}--\r\n", self.boundary).into_bytes()
     }
 
-    /// Bytes of the whole body.
+    /// Returns the length of the whole body in bytes.
     pub(crate) fn length(&self, parts: &[Range<u64>]) -> u64 {
         let around: usize = parts.iter().map(|part| self.head(part).len()).sum::<usize>() + self.end().len();
         parts.iter().map(|part| part.end - part.start).sum::<u64>() + around as u64

@@ -1,4 +1,4 @@
-//! Bytes of one chunk, from whichever copy gives them.
+//! Reads a range of one chunk, with retries and failover between replicas and copies.
 
 mod compressed;
 
@@ -22,21 +22,21 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::limits::READ_PATIENCE;
 
-/// Between tries of a part that can't be read for the moment, for [`READ_PATIENCE`]: the location may be old, or the only
-/// server that lives is starting again.
+/// Backoff for a temporarily unreadable range, for up to [`READ_PATIENCE`]. The location may be stale, or the
+/// only live server may be restarting.
 const REPEATS: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(20),
     pause_max: Duration::from_millis(500),
 };
 
-/// How often a part is read again that all who could have it say they have not, or not whole: the location may be old.
+/// Maximum attempts when all replicas report the needle missing or corrupt. The location may be stale.
 const DAMAGED_TRIES_MAX: u32 = 4;
 
-/// How long an answer waits for the report of a damaged copy.
+/// How long a response waits for a damaged copy to be reported to the filer.
 const REPORT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// The file that a download reads, for asking again where its chunks are.
+/// Identifies the file being downloaded, so that its chunks can be located again.
 #[derive(Debug, Clone)]
 pub(crate) struct Source {
     pub(crate) path: String,
@@ -44,10 +44,10 @@ pub(crate) struct Source {
     pub(crate) manifest: Option<ManifestId>,
 }
 
-/// Reads a part of a chunk as a whole; at most one inner message long.
+/// Reads a range of a chunk into one buffer. The range must fit one internal message.
 ///
 /// # Errors
-/// What the last try said.
+/// Returns the error of the last attempt.
 pub(crate) async fn read_whole(
     app: &App,
     caller: &Authenticated,
@@ -63,22 +63,22 @@ pub(crate) async fn read_whole(
     }
 }
 
-/// A part of a chunk that arrives piece by piece, and goes on elsewhere where one copy breaks off.
+/// Streams a range of a chunk, and resumes from another replica if a read is interrupted.
 pub(crate) struct Reader<'a> {
     app: &'a App,
     caller: &'a Authenticated,
     source: &'a Source,
     wanted: Wanted,
-    /// More is wanted than one part may have.
+    /// Whether the range is larger than one RPC part.
     is_bulk: bool,
-    /// The client is slow: no reading is left open for it.
+    /// Set for a slow client: each part is fetched separately, and no read stream stays open.
     by_parts: bool,
     open: Option<Parts>,
-    /// Where the frames of a compressed chunk are, once that was read.
+    /// The frame table of a compressed chunk, once it has been read.
     frames: Option<Frames>,
-    /// From 1 on, which replica is asked next for one.
+    /// If nonzero, selects the single replica to try next after a decoding failure.
     turn: usize,
-    /// Failures since bytes last came, and when the first one was.
+    /// Failures since data last arrived. `failing_since` is the time of the first.
     attempt: u32,
     failing_since: Option<Duration>,
 }
@@ -100,10 +100,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next piece; `None` when all have come.
+    /// Returns the next piece, or `None` at the end of the range.
     ///
     /// # Errors
-    /// What the last try said.
+    /// Returns the error of the last attempt.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.wanted.start < self.wanted.end {
             match self.try_next().await {
@@ -130,34 +130,35 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// Bytes that are still to come.
+    /// Bytes remaining.
     pub(crate) fn left(&self) -> u32 {
         self.wanted.end.saturating_sub(self.wanted.start)
     }
 
-    /// Memory that is needed to read the next part of what is left; never more than a part may have.
+    /// Memory needed to read the remainder. One read never uses more than one RPC part of it.
     pub(crate) fn room_bytes(&self) -> usize {
         let LocatedChunk { chunk, copy, .. } = &self.wanted.located;
         match copy.codec {
             Codec::PLAIN => self.left() as usize,
-            // As it is stored, and decoded.
+            // Both the stored and the decoded bytes.
             _ => copy.stored_bytes as usize + chunk.size as usize,
         }
     }
 
-    /// The reading as it is open on a volume server.
+    /// Takes the open read stream from the volume server.
     pub(crate) fn take_reading(&mut self) -> Option<Parts> {
         self.open.take()
     }
 
-    /// The client takes nothing. What a reading that is open has sent ahead stands on the connection that all readings of a
-    /// volume server share, and a few of them would stop the others: so it ends, and the rest is read part by part.
+    /// Closes the read stream because the client has stalled, and fetches the rest part by part. Unread data
+    /// occupies the connection that all reads from that volume server share, so a few stalled streams would
+    /// block the others.
     pub(crate) fn suspend(&mut self) {
         self.open = None;
         self.by_parts = true;
     }
 
-    /// The last `bytes` that came are wanted again.
+    /// Rewinds by `bytes`, so that they are read again.
     pub(crate) fn step_back(&mut self, bytes: usize) {
         if bytes > 0 {
             self.open = None;
@@ -217,7 +218,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether the needle holds something else than the content's own bytes.
+    /// Whether the stored data is compressed or encrypted.
     fn is_coded(&self) -> Result<bool, Failure> {
         let codec = self.wanted.located.copy.codec;
         match codec.inner() {
@@ -233,7 +234,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// These bytes of what the needle will hold, where it is in no volume yet: the filer has sent them with the chunk.
+    /// Returns this range of the stored data if the content is staged. The filer sends staged bytes with the
+    /// chunk.
     fn staged(&self, stored: Range<u32>) -> Result<Option<Bytes>, Failure> {
         let Some(staged) = &self.wanted.located.staged else { return Ok(None) };
         let data =
@@ -244,7 +246,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// These bytes of the needle's data.
+    /// Builds the read request for this range of the needle's data.
     fn range(&self, stored: Range<u32>) -> Result<NeedleRange, Failure> {
         let located = &self.wanted.located;
         match located.copy.location {
@@ -261,8 +263,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What the client is told. The filer knows of the file, so a needle that is not there is damage, and never looks
-    /// like a file that does not exist. The copy is reported, so that the next put of the content stores another.
+    /// Converts a final failure into the client's error. The file exists in the filer, so a missing needle is
+    /// corruption and must not look like a missing file. Reports the copy as damaged, so that the next PUT of
+    /// the content stores a new one.
     async fn given_up(&mut self, failure: Failure) -> Failure {
         if !matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt) {
             return failure;
@@ -283,7 +286,7 @@ impl<'a> Reader<'a> {
         )
     }
 
-    /// The pause before another try, if one may help.
+    /// Returns the delay before the next attempt, or `None` if retrying will not help.
     fn pause(&mut self, code: ErrorCode) -> Option<Duration> {
         let now = self.app.deps.clock.monotonic();
         let failing = now.saturating_sub(*self.failing_since.get_or_insert(now));
@@ -294,21 +297,22 @@ impl<'a> Reader<'a> {
         REPEATS.pause(self.attempt, self.app.deps.random.as_ref()).filter(|_| may_help)
     }
 
-    /// Prepares another try, or gives up with the failure.
+    /// Prepares the next attempt, or gives up and returns the error.
     async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
         self.attempt += 1;
         let Some(pause) = self.pause(failure.code) else { return Err(self.given_up(failure).await) };
         if let Location::Volume { volume, .. } = self.wanted.located.copy.location {
             self.app.deps.master.forget(volume);
         }
-        // The first time the map may have been old; after that the copy itself may have moved.
+        // The first retry only refreshes the volume's location. Later ones also check whether the copy has
+        // moved.
         if self.attempt > 1 {
             tokio::time::sleep(pause).await;
             let found = locate_again(self.app, self.caller, self.source, &self.wanted.located).await;
             match found {
                 Ok(Some(located)) => self.wanted.located = located,
                 Ok(None) => {}
-                // Withdrawn while it is read.
+                // Access was revoked during the read.
                 Err(refused)
                     if matches!(
                         refused.code,
@@ -317,7 +321,8 @@ impl<'a> Reader<'a> {
                 {
                     return Err(refused);
                 }
-                // The old location may still be good: a file that was deleted keeps its needles for a while.
+                // The old location may still work, because a deleted file's needles remain for a grace
+                // period.
                 Err(unknown) => tracing::debug!(code = %unknown.code, "a chunk could not be located again"),
             }
         }
@@ -325,7 +330,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// At most one part as a whole, more in parts: what comes is never more than one part long.
+/// Reads a range of up to one RPC part in one call, and streams a larger one. No piece exceeds one part.
 async fn read(app: &App, range: NeedleRange) -> Result<Data, Failure> {
     let places = app.deps.master.locate(range.volume).await?;
     match range.length as usize <= RPC_BULK_PART_BYTES {
@@ -334,17 +339,17 @@ async fn read(app: &App, range: NeedleRange) -> Result<Data, Failure> {
     }
 }
 
-/// At most one part, in one piece, over the connection for streams.
+/// Reads up to one RPC part into one buffer, over the bulk connection.
 async fn read_part(app: &App, places: Places, range: NeedleRange) -> Result<Bytes, Failure> {
     let parts: Vec<Bytes> = app.deps.volumes.read_parts(places, range).await?.try_collect().await?;
     Ok(match parts.as_slice() {
-        // As long as the volume server is not short of memory.
+        // The usual case, unless the volume server is short of memory.
         [only] => only.clone(),
         several => Bytes::from(several.concat()),
     })
 }
 
-/// Where the tenant's row says the chunk is now.
+/// Asks the filer for the chunk's current location.
 async fn locate_again(
     app: &App,
     caller: &Authenticated,

@@ -1,26 +1,26 @@
-//! Which chunks a download still has to read, as a decision without I/O.
+//! Tracks which chunks a download still has to read. Does no I/O.
 
 use std::collections::VecDeque;
 
 use hay_common::model::LocatedChunk;
 
-/// A part of one chunk.
+/// A byte range of one chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// The chunk and a copy of it.
+    /// The chunk and the location of a copy.
     pub(crate) located: LocatedChunk,
-    /// The first byte, inside the chunk.
+    /// Start offset within the chunk.
     pub(crate) start: u32,
-    /// One past the last byte, inside the chunk.
+    /// Exclusive end offset within the chunk.
     pub(crate) end: u32,
 }
 
-/// What a plan can't be made of.
+/// A gap in a file's chunk list, at this byte offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the chunk list of the file has a hole at byte {0}")]
 pub(crate) struct Hole(pub(crate) u64);
 
-/// The rest of a download.
+/// The remaining part of a download.
 #[derive(Debug)]
 pub(crate) struct Plan {
     known: VecDeque<LocatedChunk>,
@@ -29,20 +29,20 @@ pub(crate) struct Plan {
     next_number: u32,
 }
 
-/// Where a chunk ends in its file.
+/// Returns a chunk's end offset in its file.
 pub(crate) fn end_of(located: &LocatedChunk) -> u64 {
     located.offset.saturating_add(u64::from(located.chunk.size))
 }
 
 impl Plan {
-    /// `start..end` of a file whose first wanted chunks are known.
+    /// Plans the range `start..end` of a file, given its first chunks.
     pub(crate) fn new(start: u64, end: u64, known: Vec<LocatedChunk>) -> Self {
         let mut plan = Self { known: VecDeque::new(), at: start, end, next_number: 0 };
         plan.learn(known);
         plan
     }
 
-    /// Further chunks, following those known.
+    /// Adds the chunks that follow those already known.
     pub(crate) fn learn(&mut self, chunks: Vec<LocatedChunk>) {
         self.known.extend(chunks);
         if let Some(last) = self.known.back() {
@@ -50,31 +50,31 @@ impl Plan {
         }
     }
 
-    /// Whether all bytes have been handed out.
+    /// Whether the whole range has been handed out.
     pub(crate) fn is_done(&self) -> bool {
         self.at >= self.end
     }
 
-    /// The number of the chunk that must be learnt before [`Plan::next`], if any.
+    /// The number of the chunk that must be fetched before [`Plan::next`] can continue, if any.
     pub(crate) fn missing(&self) -> Option<u32> {
         (!self.is_done() && self.known.is_empty()).then_some(self.next_number)
     }
 
-    /// The first chunk that is not known, where the download needs more than are.
+    /// The number of the first unknown chunk, if the known ones do not cover the range.
     pub(crate) fn unknown(&self) -> Option<u32> {
         let known_to = self.known.back().map_or(self.at, end_of);
         (known_to < self.end).then_some(self.next_number)
     }
 
-    /// Whether the download needs nothing behind a chunk.
+    /// Whether the range ends within or before this chunk.
     pub(crate) fn ends_by(&self, chunk: &LocatedChunk) -> bool {
         end_of(chunk) >= self.end
     }
 
-    /// The next part, or `None` when done or when chunks are missing.
+    /// Returns the next chunk range, or `None` if the plan is done or needs more chunks.
     ///
     /// # Errors
-    /// When the chunks don't cover the file.
+    /// Returns `Hole` if the chunks leave a gap.
     pub(crate) fn next(&mut self) -> Result<Option<Wanted>, Hole> {
         while !self.is_done() {
             let Some(located) = self.known.pop_front() else { return Ok(None) };

@@ -1,8 +1,8 @@
-//! A download of more than one piece: a task reads ahead, the connection takes.
+//! Streams a download of more than one piece. A task reads ahead while the connection sends.
 //!
-//! Each part is paid for out of the common budget until the connection has written it, and is asked for only when the
-//! client has taken one before it. A volume server counts a needle that it holds as long as the reading is open, so the
-//! reading stays open until its last part is written.
+//! Each part is charged to the shared budget until the connection has written it, and is requested only after
+//! the client has consumed an earlier one. A volume server accounts for a needle's memory only while the read
+//! stream is open, so the stream stays open until its last part is written.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,13 +25,14 @@ use crate::limits::{DOWNLOAD_PIECE_BYTES, DOWNLOAD_PREFETCH_BYTES};
 use crate::memory::downloads::{Room, tied};
 use crate::reply::body::PartStream;
 
-/// How long a client may take over one part in transit. What it has not taken by then is read again later.
+/// How long a client has to consume a part held in transit memory. The remainder is dropped and read again
+/// later.
 const TRANSIT_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How long a reading is left open for a client that takes nothing.
+/// How long a read stream stays open for a stalled client.
 const READING_PATIENCE: Duration = Duration::from_millis(500);
 
-/// What a download is of.
+/// A download in progress.
 pub(crate) struct Download {
     pub(crate) app: Arc<App>,
     pub(crate) caller: Authenticated,
@@ -40,12 +41,13 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    /// Starts reading. The answer comes with its first bytes, so that what fails at once is refused, not broken off.
+    /// Starts reading and waits for the first bytes, so that an immediate failure becomes an error response
+    /// instead of an aborted body.
     ///
     /// # Errors
-    /// What the first read said.
+    /// Returns the error of the first read.
     pub(crate) async fn start(self) -> Result<PartStream, Failure> {
-        // One more is being read.
+        // The extra slot is for the part being read.
         let depth = (DOWNLOAD_PREFETCH_BYTES / RPC_BULK_PART_BYTES).max(1) + 1;
         relay(depth, |sender| async move { self.pump(&sender).await }).await
     }
@@ -62,7 +64,7 @@ impl Download {
             let is_there = tokio::select! {
                 biased;
                 () = self.look_ahead(&mut ahead) => sending.await,
-                // The list can wait: a filer that is silent must not hold up what is known.
+                // Prefetching can wait: an unresponsive filer must not delay chunks that are already known.
                 sent = &mut sending => sent,
             };
             if !is_there? {
@@ -76,7 +78,8 @@ impl Download {
             return Err(Failure::new(ErrorCode::Corrupt, "the file has fewer chunks than bytes"));
         };
         let chunks = match (self.page(manifest, number).await, ahead.take(number)) {
-            // Removed or replaced since the download began. Whoever may not read it any more hears something else.
+            // The file was deleted or replaced during the download. A loss of access would give a different
+            // error.
             (Err(gone), Some(known))
                 if gone.code == ErrorCode::NotFound && ahead.is_in_time(self.app.deps.clock.monotonic()) =>
             {
@@ -99,7 +102,8 @@ impl Download {
         self.app.deps.filer.read_manifest(token(&self.caller), manifest, number, count).await
     }
 
-    /// Learns one page of the list that is not needed yet, where there is one and room for it. What goes wrong shows when it is needed.
+    /// Prefetches one manifest page, if there is one and the budget allows. Errors are ignored until the page
+    /// is needed.
     async fn look_ahead(&self, ahead: &mut Ahead) {
         let (Some(manifest), Some(number)) = (self.source.manifest, ahead.wanted(&self.plan)) else { return };
         let Some(places) = self.app.downloads.places_for_chunks(REFS_PER_ROW_MAX) else { return };
@@ -110,7 +114,8 @@ impl Download {
         }
     }
 
-    /// False: the client is gone. `is_slow`: whether it ever let a reading wait.
+    /// Sends one chunk range. Returns false if the client has disconnected. `is_slow` records whether it has
+    /// ever stalled.
     async fn send_chunk(
         &self,
         wanted: Wanted,
@@ -122,7 +127,7 @@ impl Download {
             reader.suspend();
         }
         while reader.left() > 0 {
-            // First a client that takes something, then room: one that stalls waits here and holds nothing.
+            // Wait for the client before reserving memory, so that a stalled client holds none.
             let slot = match tokio::time::timeout(READING_PATIENCE, sender.reserve()).await {
                 Ok(slot) => slot,
                 Err(_) => {
@@ -150,8 +155,9 @@ impl Download {
         Ok(true)
     }
 
-    /// Sends copies of a part, as much as the client takes within [`TRANSIT_PATIENCE`]: a slice would hold the whole.
-    /// Says how many bytes; `None`: the client is gone.
+    /// Sends as much of a part as the client consumes within [`TRANSIT_PATIENCE`]. Pieces are copied, because
+    /// a slice would keep the whole part in memory. Returns the number of bytes sent, or `None` if the client
+    /// has disconnected.
     async fn send_copied(
         &self,
         part: &Bytes,

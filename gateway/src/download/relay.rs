@@ -1,4 +1,4 @@
-//! Bodies that a task makes while the connection takes them.
+//! Response bodies that a task produces while the connection sends them.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -10,14 +10,15 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::reply::ReplyBody;
 use crate::reply::body::{BrokenOff, PartStream};
 
-/// What is sent next, or why no more comes.
+/// The next piece of a body, or the error that ends it.
 pub(crate) type Piece = Result<Bytes, Failure>;
 
-/// Starts `work`, which sends the pieces of a body, and lets so many wait for the connection. The work ends with the body. The answer comes with its
-/// first piece, so that what fails at once is refused, not broken off.
+/// Spawns `work`, which produces a body through a queue of `depth` pieces. Dropping the body aborts the task.
+/// Waits for the first piece, so that an immediate failure becomes an error response instead of an aborted
+/// body.
 ///
 /// # Errors
-/// What the work said instead of a first piece.
+/// Returns the error of `work` if it fails before the first piece.
 pub(crate) async fn relay<F>(
     depth: usize,
     work: impl FnOnce(mpsc::Sender<Piece>) -> F,
@@ -29,7 +30,7 @@ where
     let work = work(sender.clone());
     let work = async move {
         if let Err(failure) = work.await {
-            // Nobody listens where the client is gone.
+            // The send fails if the client has disconnected.
             let _ = sender.send(Err(failure)).await;
         }
     };
@@ -52,19 +53,19 @@ where
     Ok(Box::pin(futures::stream::iter([Ok(first)]).chain(rest).fuse()))
 }
 
-/// Sends a piece as soon as there is room for it.
+/// Sends a piece, waiting for space in the queue.
 ///
 /// # Errors
-/// When the client is gone.
+/// Fails if the client has disconnected.
 pub(crate) async fn send(sender: &mpsc::Sender<Piece>, piece: impl Into<Bytes>) -> Result<(), Failure> {
     let gone = |_| Failure::new(ErrorCode::Unavailable, "the client is gone");
     sender.send(Ok(piece.into())).await.map_err(gone)
 }
 
-/// Sends all of a body, and shows each piece to `see` first.
+/// Forwards a whole body, passing each piece to `see` first.
 ///
 /// # Errors
-/// When it breaks off, or the client is gone.
+/// Fails if the body is aborted or the client has disconnected.
 pub(crate) async fn pass(
     sender: &mpsc::Sender<Piece>,
     mut body: ReplyBody,

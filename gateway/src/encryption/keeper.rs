@@ -1,6 +1,8 @@
-//! Work on keys that takes the master key: contents of tenants that are gone are made to open for those who have them, and secrets are wrapped anew.
+//! Key maintenance that needs the master key: rewrapping the content keys of deleted tenants for their
+//! importers, and master key rotation.
 //!
-//! Every gateway with a master key does it. What two do at once the filer takes once.
+//! Every gateway with a master key runs this. If two do the same work concurrently, the filer applies it
+//! once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use super::secrets::Secrets;
 use crate::app::App;
 use crate::limits::KEYS_LOOKED_AT_EVERY;
 
-/// Looks for work until the gateway ends.
+/// Background job that polls for content keys to rewrap until the gateway stops.
 pub(crate) async fn keep(app: &Arc<App>) {
     if !app.secrets.can_open() {
         return std::future::pending().await;
@@ -34,7 +36,8 @@ pub(crate) async fn keep(app: &Arc<App>) {
     }
 }
 
-/// Has all that tenants read with the secrets of others that are gone open with their own. One that does not open keeps no other waiting.
+/// Wraps each content key that depends on a deleted tenant's secret with the importer's own secret. One
+/// failure does not block the others.
 async fn reopen_all(app: &App) -> Result<(), Failure> {
     let (mut after, mut problem) = (Vec::new(), None);
     loop {
@@ -49,7 +52,7 @@ async fn reopen_all(app: &App) -> Result<(), Failure> {
         done.made = made.into_iter().collect();
         if !done.reopened.is_empty() {
             let count = done.reopened.len();
-            // Together they may be more than the filer takes at once.
+            // Use two calls, because both lists together may exceed the filer's limit.
             let reopened = std::mem::take(&mut done.reopened);
             if !done.made.is_empty() {
                 app.deps.filer.keep_keys(done, KeysWanted::Nothing).await?;
@@ -98,21 +101,23 @@ async fn reopen(
     })
 }
 
-/// What came of a rotation.
+/// The result of a master key rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Rotated {
     /// The name of the newest master key.
     pub(crate) master: String,
-    /// Secrets that open with it from now on …
+    /// Secrets rewrapped with the newest master key.
     pub(crate) rewrapped: u64,
-    /// … and those that did before.
+    /// Secrets that already used it.
     pub(crate) unchanged: u64,
 }
 
-/// Wraps all secrets with the newest master key that are wrapped with others. What is stored and read meanwhile does not notice: the secrets are the same.
+/// Rewraps all secrets with the newest master key. Concurrent reads and writes are unaffected, because the
+/// secrets do not change.
 ///
 /// # Errors
-/// `key_unavailable` where some do not open: all others are done. After any other failure those before it are done, and to go on is to begin anew.
+/// Returns `key_unavailable` if some secrets cannot be unwrapped; all others are still rewrapped. Any other
+/// error stops the rotation but keeps its progress, and running it again resumes it.
 pub(crate) async fn rotate(app: &App) -> Result<Rotated, Failure> {
     let newest = app.secrets.draw(app.deps.random.as_ref()).await?.master;
     rotate_to(newest, &app.secrets, |done, wanted| app.deps.filer.keep_keys(done, wanted)).await
@@ -138,7 +143,8 @@ where
             }
             match secrets.rewrap(key).await {
                 Ok(new) => done.rewrapped.push((key.master.clone(), new)),
-                // Its master key may be lost for good, and the others are to get away from theirs all the same.
+                // This secret's master key may be permanently lost, which must not block the rotation of the
+                // others.
                 Err(failure) if failure.code == ErrorCode::KeyUnavailable => lost = lost.or(Some(failure)),
                 Err(failure) => {
                     broken = Some(failure);
@@ -174,7 +180,7 @@ mod tests {
     use super::*;
     use crate::encryption::{LocalKeys, MasterKeys};
 
-    /// Master keys, each by the byte that it consists of. The gateway has the last two.
+    /// Each master key is one repeated byte. The gateway has only the last two.
     const LOST: u8 = 1;
     const LOST_TOO: u8 = 2;
     const OLD: u8 = 3;
@@ -193,7 +199,7 @@ mod tests {
         DomainKeyId::from_random(number as u128)
     }
 
-    /// Master keys of a keeper that does not answer when this secret is to be opened.
+    /// Master keys whose key service is unreachable when the given secret is unwrapped.
     #[derive(Debug)]
     struct Away(LocalKeys, Option<DomainKeyId>);
 
@@ -210,7 +216,7 @@ mod tests {
         }
     }
 
-    /// Does what a filer does that has these secrets, and gives two at a time.
+    /// A fake filer that holds these secrets and returns two per page.
     fn serve(kept: &mut [WrappedKey], done: KeysDone, wanted: KeysWanted) -> KeysFound {
         for (before, key) in done.rewrapped {
             let row = kept.iter_mut().find(|row| row.id == key.id).unwrap();
@@ -223,7 +229,7 @@ mod tests {
         KeysFound { keys: kept[end - 2..end].to_vec(), next, ..KeysFound::default() }
     }
 
-    /// Rotates secrets that these master keys have wrapped. Says which they open with then.
+    /// Rotates secrets wrapped with these master keys. Also returns each secret's master key afterwards.
     async fn rotated(wrapped: [u8; 6], away: Option<usize>) -> (Result<Rotated, Failure>, Vec<String>) {
         let mut kept = Vec::new();
         for (number, master) in wrapped.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Master keys that are at hand, as an operator's file or the environment gives them.
+//! Local master keys, read from a file or the environment.
 
 use std::fmt;
 
@@ -13,30 +13,30 @@ use ring::hmac;
 
 use super::master::MasterKeys;
 
-/// A text that gives no master keys.
+/// An error in parsing master keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LocalKeysError {
-    /// It is something else.
+    /// The line with this number is not a key.
     #[error(
         "line {0} is no master key: that has 64 hexadecimal digits, and `hay encryption new-master-key` makes one"
     )]
     NoKey(usize),
-    /// There is none.
+    /// The text contains no key.
     #[error("there is no master key in it")]
     Empty,
 }
 
 struct LocalKey {
     name: String,
-    /// For the nonces: see [`LocalKeys`].
+    /// HMAC key for deriving nonces; see [`LocalKeys`].
     secret: hmac::Key,
     cipher: LessSafeKey,
 }
 
-/// Master keys, the newest last.
+/// Master keys, with the newest last.
 ///
-/// What they wrap is nonce (12) ‖ AES-256-GCM(secret) with its tag (16). The nonce follows from the key, the id and the secret, so that none is used twice for
-/// different secrets.
+/// A wrapped secret is nonce (12) ‖ AES-256-GCM(secret) with its tag (16). The nonce is derived from the key,
+/// the ID and the secret, so it is never reused for a different secret.
 pub struct LocalKeys(Vec<LocalKey>);
 
 impl fmt::Debug for LocalKeys {
@@ -55,10 +55,11 @@ fn key_of(digits: &str) -> Option<LocalKey> {
 }
 
 impl LocalKeys {
-    /// One key of 64 hexadecimal digits a line, the newest last; lines that begin with # say what people want to remember.
+    /// Parses one key of 64 hexadecimal digits per line, with the newest last. Lines that start with `#` are
+    /// comments.
     ///
     /// # Errors
-    /// See [`LocalKeysError`]. No key is ever part of one.
+    /// See [`LocalKeysError`]. Errors never contain key material.
     pub fn parse(text: &str) -> Result<Self, LocalKeysError> {
         let mut keys = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
@@ -70,14 +71,14 @@ impl LocalKeys {
         if keys.is_empty() { Err(LocalKeysError::Empty) } else { Ok(Self(keys)) }
     }
 
-    /// The line of a new key.
+    /// Generates a new key, as a line for a key file.
     pub fn draw(random: &dyn Random) -> String {
         let mut bytes = [0; 32];
         random.fill(&mut bytes);
         hex::encode(bytes)
     }
 
-    /// The names of the keys, the newest last. They say nothing of them.
+    /// The names of the keys, with the newest last. A name reveals nothing about its key.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|key| key.name.as_str())
     }

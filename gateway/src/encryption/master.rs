@@ -1,4 +1,4 @@
-//! What a master key has to do, wherever it is.
+//! The interface to master keys, whether local or in Vault.
 
 use std::fmt;
 
@@ -7,17 +7,17 @@ use hay_common::encryption::WrappedKey;
 use hay_common::error::Failure;
 use hay_common::ids::DomainKeyId;
 
-/// Wraps secrets with the newest of some master keys, and opens them with whichever it takes.
+/// Wraps secrets with the newest master key, and unwraps them with whichever key wrapped them.
 pub trait MasterKeys: fmt::Debug + Send + Sync {
-    /// Wraps a secret, so that it opens under this id and under no other.
+    /// Wraps a secret, binding it to `id`.
     ///
     /// # Errors
-    /// `key_unavailable`, `unavailable`.
+    /// Returns `key_unavailable` or `unavailable`.
     fn wrap(&self, id: DomainKeyId, secret: [u8; 32]) -> BoxFuture<'_, Result<WrappedKey, Failure>>;
 
-    /// Opens it.
+    /// Unwraps a secret.
     ///
     /// # Errors
-    /// `key_unavailable` where it opens with none of the keys; `unavailable`.
+    /// Returns `key_unavailable` if no key can unwrap it, or `unavailable`.
     fn unwrap<'a>(&'a self, key: &'a WrappedKey) -> BoxFuture<'a, Result<[u8; 32], Failure>>;
 }

@@ -1,8 +1,10 @@
-//! Contents that are encrypted before they leave the gateway, and opened behind it: filers and volume servers see neither them nor a key.
+//! Encryption at rest. The gateway encrypts and decrypts contents, so filers and volume servers see neither
+//! plaintext nor keys.
 //!
-//! A master key, which the gateways alone have, wraps secrets; from a secret follows the key of each content, and from that the key of the data (`sealed`). The
-//! secrets stand in the metadata as they are wrapped, and come with what the filer says of a put or of a file. `secrets` opens them and remembers them for
-//! a while, `keeper` does the work on them that nobody else could.
+//! A master key, which only gateways have, wraps secrets. Each content key is derived from a secret, and the
+//! data key from the content key (`sealed`). Wrapped secrets are stored in the metadata, and the filer
+//! returns them with a write or a file lookup. `secrets` unwraps and caches them, and `keeper` does the
+//! maintenance that needs the master key.
 
 mod keeper;
 mod local;

@@ -1,12 +1,12 @@
-//! Parts of backups that stand in the volumes, encrypted (docs/design/backups.md).
+//! Encryption of metadata backups that are stored in volumes (docs/design/backups.md).
 //!
-//! Whoever needs such a backup has lost the metadata, and all secrets with them. So each part brings its own: it begins with the secret that it is sealed with, as a
-//! master key has wrapped it, and opens with that master key alone.
+//! Such a backup is needed when the metadata, including all secrets, is lost. Each part therefore starts with
+//! its own wrapped secret, and can be decrypted with only the master key.
 //!
 //! ```text
-//!  1         2 BE  n            2 BE  m                33 and more
+//!  1         2 BE  n            2 BE  m                33 or more
 //!  ┌─────────┬───┬────────────┬───┬────────────────┬─────────────────────────┐
-//!  │ version │ n │ master key │ m │ wrapped secret │ sealed data: see sealed │
+//!  │ version │ n │ master key │ m │ wrapped secret │ ciphertext: see sealed  │
 //!  └─────────┴───┴────────────┴───┴────────────────┴─────────────────────────┘
 //! ```
 
@@ -28,15 +28,16 @@ use super::secrets::Secrets;
 const VERSION: u8 = 1;
 
 impl Secrets {
-    /// The secret that parts of a backup are sealed with here, if there is one already.
+    /// Returns the secret that this gateway uses for a backup's parts, if it has generated one.
     pub(crate) fn known_of_backup(&self, id: BackupId) -> Option<WrappedKey> {
         self.backup.lock().as_ref().filter(|(known, _)| *known == id).map(|(_, key)| key.clone())
     }
 
-    /// A new one, for the parts that this gateway stores from now on. Another gateway has another one: each part says which it takes.
+    /// Generates the secret for the parts that this gateway stores. Other gateways generate their own; each
+    /// part includes the one it needs.
     ///
     /// # Errors
-    /// `key_unavailable`: then nothing is stored, rather than in the clear.
+    /// Returns `key_unavailable` without a master key. There is no fallback to plaintext.
     pub(crate) async fn draw_for_backup(
         &self,
         id: BackupId,
@@ -47,10 +48,10 @@ impl Secrets {
         Ok(key)
     }
 
-    /// A part of a backup as it is to be stored.
+    /// Encrypts a backup part into its stored form.
     ///
     /// # Errors
-    /// `key_unavailable`.
+    /// Returns `key_unavailable` if the secret cannot be unwrapped.
     pub(crate) async fn seal_part(
         &self,
         key: WrappedKey,
@@ -76,13 +77,13 @@ fn seal(secret: &Secret, key: &WrappedKey, part: BackupPart, data: &[u8]) -> Res
     Ok(stored)
 }
 
-/// The field in front, and what is behind it.
+/// Splits a length-prefixed field from the bytes that follow it.
 fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(u16::from_be_bytes(*length).into())
 }
 
-/// What a stored part is sealed with, and its sealed data.
+/// Splits a stored part into its wrapped secret and its ciphertext.
 fn taken_apart(stored: &[u8]) -> Option<(WrappedKey, &[u8])> {
     let (master, rest) = field(stored.strip_prefix(&[VERSION])?)?;
     let (secret, sealed) = field(rest)?;
@@ -96,19 +97,20 @@ fn open(secret: &Secret, part: BackupPart, sealed: &[u8]) -> Result<Vec<u8>, Uno
     secret.content_key(&part.hash()).open(seal_of(sealed).ok_or(Unopened)?, &cover, sealed)
 }
 
-/// Opens parts of backups, for who has nothing but a master key.
+/// Decrypts backup parts using only the master keys.
 pub struct BackupOpener(Secrets);
 
 impl BackupOpener {
-    /// With these master keys, if there are any.
+    /// Creates an opener. Without master keys, it can decrypt nothing.
     pub fn new(masters: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
         Self(Secrets::new(masters, clock))
     }
 
-    /// What a stored part holds.
+    /// Decrypts a stored part.
     ///
     /// # Errors
-    /// `key_unavailable` without the master key that it takes; `corrupt` where it is no such part, or was changed.
+    /// Returns `key_unavailable` without the required master key, and `corrupt` if the data is modified or is
+    /// not this part.
     pub async fn open(&self, part: BackupPart, stored: &[u8]) -> Result<Bytes, Failure> {
         let damaged = || {
             let text = format!("part {} of the backup does not open: it was changed", part.number);
@@ -149,7 +151,7 @@ mod tests {
         let stored = secrets.seal_part(key, part, data.clone()).await.unwrap();
         assert!(!stored.windows(12).any(|window| window == b"secret-plans"));
 
-        // Whoever opens it knows nothing of the gateway that made it. An old key among newer ones will do.
+        // Decryption needs no state from the original gateway, and works with an old key among newer ones.
         for keys in [&[1][..], &[1, 2]] {
             assert_eq!(opener(keys).open(part, &stored).await, Ok(data.clone()));
         }

@@ -1,16 +1,17 @@
-//! The data of an encrypted needle, in frames that open one by one, so that a small range of a large chunk reads and opens little. The format is
-//! described in docs/formats/encryption.md.
+//! The format of an encrypted needle. Frames are decrypted independently, so a small range of a large chunk
+//! is cheap to read. See docs/formats/encryption.md.
 //!
 //! ```text
-//!  1         16       16                                  at most 64 KiB with what is before
+//!  1         16       16                                  64 KiB per frame, header included
 //!  ┌─────────┬────────┬──────┬───────────────────┬─────┬──────────────┬─────┬───┐
-//!  │ version │ secret │ salt │ data of a frame   │ tag │ of the next  │ tag │ … │
+//!  │ version │ secret │ salt │ frame data        │ tag │ next frame   │ tag │ … │
 //!  └─────────┴────────┴──────┴───────────────────┴─────┴──────────────┴─────┴───┘
 //!                                                  16
 //! ```
 //!
-//! The salt follows from the content's key and from every byte that is sealed, and the key of the frames from the salt. So the same data are sealed to the same
-//! bytes, which lets them share a copy, and no two that differ are ever encrypted under one key.
+//! The salt is derived from the content key and every byte being encrypted, and the frame key from the salt.
+//! Equal data thus produces equal ciphertext and can share a copy, while different data never uses the same
+//! key.
 
 use std::ops::Range;
 
@@ -21,20 +22,21 @@ use hay_common::model::Codec;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, Tag, UnboundKey};
 use ring::hmac;
 
-/// Bytes of a frame as it is stored, the header in front of the first one counted with it. Volume servers check as many at once.
+/// Stored size of a frame; the first frame includes the header. Volume servers verify checksums in blocks of
+/// the same size.
 const FRAME_STORED_BYTES: usize = 64 * KIB;
 const TAG_BYTES: usize = 16;
-/// The same without the tag.
+/// Size of a frame without its tag.
 const FRAME_BYTES: usize = FRAME_STORED_BYTES - TAG_BYTES;
 const HEADER_BYTES: usize = 1 + 16 + 16;
 const VERSION: u8 = 1;
 
-/// Data that do not open: they were changed, or are another content's.
+/// Decryption failed: the data was modified or belongs to another content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("encrypted data do not open: they were changed, or are those of another content")]
 pub(crate) struct Unopened;
 
-/// Bytes of so many when they are sealed.
+/// Returns the ciphertext size for `data_bytes` of plaintext.
 pub(crate) const fn sealed_bytes(data_bytes: usize) -> usize {
     let whole = HEADER_BYTES + data_bytes;
     whole + whole.div_ceil(FRAME_BYTES) * TAG_BYTES
@@ -42,31 +44,31 @@ pub(crate) const fn sealed_bytes(data_bytes: usize) -> usize {
 
 const _: () = assert!(sealed_bytes(CHUNK_BYTES_MAX) <= NEEDLE_BYTES_MAX);
 
-/// How many bytes were sealed to so many.
+/// Returns the plaintext size for a ciphertext size.
 ///
 /// # Errors
-/// Where none are.
+/// Fails if no plaintext encrypts to this size.
 pub(crate) fn data_bytes(sealed: u32) -> Result<u32, Unopened> {
     let tags = (sealed as usize).div_ceil(FRAME_STORED_BYTES) * TAG_BYTES;
     let data = (sealed as usize).checked_sub(HEADER_BYTES + tags).ok_or(Unopened)?;
     if data == 0 || sealed_bytes(data) != sealed as usize { Err(Unopened) } else { Ok(data as u32) }
 }
 
-/// The frames that hold a range of the data.
+/// The frames that cover a plaintext range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cover {
-    /// Which bytes of the needle they are.
+    /// Their byte range in the needle.
     pub(crate) stored: Range<u32>,
-    /// The number of the first one.
+    /// Number of the first frame.
     first: u32,
-    /// Where the range lies in what they hold.
+    /// Position of the requested range within the decrypted frames.
     wanted: Range<usize>,
-    /// Bytes of the whole needle.
+    /// Size of the whole needle in bytes.
     of_bytes: u32,
 }
 
 impl Cover {
-    /// `range`: not empty. `of_bytes`: of the whole needle.
+    /// `range` must not be empty. `of_bytes` is the size of the whole needle.
     pub(crate) fn new(range: Range<u32>, of_bytes: u32) -> Self {
         let (from, to) = (range.start as usize, range.end.max(range.start + 1) as usize);
         let first = (HEADER_BYTES + from) / FRAME_BYTES;
@@ -82,14 +84,15 @@ impl Cover {
     }
 }
 
-/// Where to stop in data that go on behind `range`: at the end of its last whole frame, so that none is read twice.
+/// Returns the end of `range`, rounded down to a frame boundary if possible, so that consecutive reads do not
+/// fetch a frame twice.
 pub(crate) fn cut(range: Range<u32>) -> u32 {
     let whole = (HEADER_BYTES + range.end as usize) / FRAME_BYTES * FRAME_BYTES;
     let end = whole.saturating_sub(HEADER_BYTES) as u32;
     if end > range.start { end } else { range.end }
 }
 
-/// A tag over `parts` that is a key of its own for each purpose.
+/// Derives a key by HMAC-SHA-256 over `parts`, with `purpose` for domain separation.
 fn derive(key: &[u8], purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     context.update(purpose.as_bytes());
@@ -99,15 +102,15 @@ fn derive(key: &[u8], purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
     derived
 }
 
-/// `None`: never, a key of 32 bytes is one for AES-256.
+/// Never returns `None`, because any 32 bytes are a valid AES-256 key.
 fn cipher(key: &[u8; 32]) -> Option<LessSafeKey> {
     UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
 }
 
-/// A secret that keys of contents follow from: a tenant's, or the cluster's.
+/// A tenant's or the cluster's secret, from which content keys are derived.
 pub(crate) struct Secret(pub(crate) [u8; 32]);
 
-/// The key of one content for all who share the secret that it follows from.
+/// The key of one content, derived from a secret and the content's hash.
 #[derive(Clone)]
 pub(crate) struct ContentKey([u8; 32]);
 
@@ -116,17 +119,18 @@ impl Secret {
         ContentKey(derive(&self.0, "haystore content 1: ", &[&hash.0]))
     }
 
-    /// What files are cut by that nobody else's are to be cut by.
+    /// Derives the key for content-defined chunk boundaries under this secret.
     pub(crate) fn of_boundaries(&self) -> [u8; 32] {
         derive(&self.0, "haystore boundaries 1: ", &[])
     }
 
-    /// What wraps the key of a content that was sealed with another secret: one key is ever wrapped so.
+    /// Derives the cipher that wraps the key of a content encrypted under another secret. It only ever wraps
+    /// that one key.
     fn wrapping(&self, hash: &ContentHash, sealed_with: DomainKeyId) -> Option<LessSafeKey> {
         cipher(&derive(&self.0, "haystore lent 1: ", &[&hash.0, sealed_with.as_bytes()]))
     }
 
-    /// Wraps the key of a content that was sealed with another secret.
+    /// Wraps the key of a content that was encrypted under another secret.
     pub(crate) fn wrap(
         &self,
         (hash, sealed_with): (&ContentHash, DomainKeyId),
@@ -139,7 +143,7 @@ impl Secret {
         Some(wrapped)
     }
 
-    /// Opens what [`Secret::wrap`] wrapped.
+    /// The inverse of [`Secret::wrap`].
     pub(crate) fn unwrap(
         &self,
         (hash, sealed_with): (&ContentHash, DomainKeyId),
@@ -160,14 +164,15 @@ fn header(seal: Seal) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// What a needle says that it is sealed with. `None`: it is none.
+/// Parses the header of an encrypted needle. Returns `None` if there is no valid header.
 pub(crate) fn seal_of(stored: &[u8]) -> Option<Seal> {
     let (key, rest) = stored.strip_prefix(&[VERSION])?.split_at_checked(16)?;
     let salt = u128::from_be_bytes(*rest.first_chunk()?);
     Some(Seal { key: DomainKeyId::from_slice(key)?, needle: NeedleKey(salt) })
 }
 
-/// Each frame has its own, and the last one another than it would have further in front: none can be cut off, left out or put elsewhere.
+/// The nonce encodes the frame number and whether the frame is the last, so truncation, omission and
+/// reordering are detected.
 fn nonce(frame: u32, is_last: bool) -> Nonce {
     let bytes = frame.to_be_bytes().into_iter().chain([u8::from(is_last)]);
     let mut nonce = [0; NONCE_LEN];
@@ -180,7 +185,8 @@ impl ContentKey {
         cipher(&derive(&self.0, "haystore frames 1: ", &[header]))
     }
 
-    /// Seals data that are coded so. `secret`: what this key follows from.
+    /// Encrypts data that is encoded with `codec`. `secret` is the ID of the secret from which this key was
+    /// derived.
     pub(crate) fn seal(
         &self,
         secret: DomainKeyId,
@@ -210,7 +216,7 @@ impl ContentKey {
         Ok((seal, sealed))
     }
 
-    /// The data that a cover is for, from the bytes `cover.stored` of the needle.
+    /// Decrypts the range that `cover` describes, given the needle bytes `cover.stored`.
     pub(crate) fn open(&self, seal: Seal, cover: &Cover, stored: &[u8]) -> Result<Vec<u8>, Unopened> {
         let header = header(seal);
         let cipher = self.frames(&header).ok_or(Unopened)?;

@@ -1,4 +1,4 @@
-//! The secrets that keys of contents follow from: opened with a master key, and remembered for a while.
+//! Unwraps and caches the secrets from which content keys are derived.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use super::master::MasterKeys;
 use super::sealed::{ContentKey, Secret};
 use crate::limits::{SECRETS_KNOWN, SECRETS_KNOWN_MAX};
 
-/// See the module.
+/// A gateway's master keys and its cache of unwrapped secrets.
 pub(crate) struct Secrets {
-    /// `None`: nothing can be encrypted here, nor opened.
+    /// With `None`, this gateway can neither encrypt nor decrypt.
     masters: Option<Arc<dyn MasterKeys>>,
-    /// Each with until when it is remembered, on the monotonic clock.
+    /// Cached secrets with their expiry on the monotonic clock.
     known: Mutex<HashMap<DomainKeyId, (Arc<Secret>, Duration)>>,
-    /// What the parts of the last backup are sealed with that were stored here: see [`super::parts`].
+    /// The secret of the last backup whose parts this gateway stored; see [`super::parts`].
     pub(super) backup: Mutex<Option<(BackupId, WrappedKey)>>,
     clock: SharedClock,
 }
@@ -45,10 +45,10 @@ impl Secrets {
         self.masters.as_deref().ok_or_else(no_master_key)
     }
 
-    /// The secret in a wrapped one.
+    /// Unwraps a secret, using the cache.
     ///
     /// # Errors
-    /// `key_unavailable` without the master key for it.
+    /// Returns `key_unavailable` without the required master key.
     pub(crate) async fn open(&self, key: &WrappedKey) -> Result<Arc<Secret>, Failure> {
         let now = self.clock.monotonic();
         if let Some((secret, until)) = self.known.lock().get(&key.id)
@@ -59,17 +59,18 @@ impl Secrets {
         let secret = Arc::new(Secret(self.masters()?.unwrap(key).await?));
         let mut known = self.known.lock();
         if known.len() >= SECRETS_KNOWN_MAX {
-            // Those that are used are back at once.
+            // Secrets in use are cached again on their next lookup.
             known.clear();
         }
         known.insert(key.id, (Arc::clone(&secret), now + SECRETS_KNOWN));
         Ok(secret)
     }
 
-    /// The key of a content that is sealed with the secret of this id, from what the filer says of it.
+    /// Returns the key of a content encrypted under the secret `sealed_with`, using the `lock` that the filer
+    /// returned.
     ///
     /// # Errors
-    /// As [`Secrets::open`], also where what was lent does not open.
+    /// See [`Secrets::open`]. Also fails if a rewrapped content key cannot be unwrapped.
     pub(crate) async fn content_key(
         &self,
         lock: &Lock,
@@ -85,14 +86,14 @@ impl Secrets {
         })
     }
 
-    /// A new secret, wrapped. Nobody relies on it before it has opened once.
+    /// Generates and wraps a new secret, and verifies that it can be unwrapped.
     pub(crate) async fn draw(&self, random: &dyn Random) -> Result<WrappedKey, Failure> {
         let (id, mut secret) = (DomainKeyId::from_random(random.u128()), [0; 32]);
         random.fill(&mut secret);
         self.wrapped(id, secret).await
     }
 
-    /// The same secret, wrapped with the newest master key.
+    /// Rewraps a secret with the newest master key.
     pub(crate) async fn rewrap(&self, key: &WrappedKey) -> Result<WrappedKey, Failure> {
         let secret = self.masters()?.unwrap(key).await?;
         self.wrapped(key.id, secret).await
@@ -101,7 +102,7 @@ impl Secrets {
     async fn wrapped(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
         let masters = self.masters()?;
         let wrapped = masters.wrap(id, secret).await?;
-        // What could not be opened again would be lost with all that is encrypted with it.
+        // A secret that cannot be unwrapped would lose all data encrypted under it.
         match masters.unwrap(&wrapped).await? == secret {
             true => Ok(wrapped),
             false => {

@@ -1,4 +1,5 @@
-//! A master key that never leaves HashiCorp Vault, or what speaks like it: its transit engine wraps and opens.
+//! A master key that never leaves HashiCorp Vault or a compatible service. The transit engine wraps and
+//! unwraps secrets.
 
 use std::error::Error;
 use std::fmt;
@@ -21,21 +22,21 @@ use super::master::MasterKeys;
 use crate::limits::{VAULT_ANSWER_BYTES_MAX, VAULT_TIMEOUT};
 use crate::oidc::{asking, trusted};
 
-/// Why a Vault can't be used.
+/// An error in setting up the Vault client.
 #[derive(Debug, thiserror::Error)]
 pub enum VaultError {
-    /// Others could read what is sent there.
+    /// The address is invalid, or neither HTTPS nor local.
     #[error("{0:?} is no address of a Vault: it is reached by https, or on this machine")]
     Address(String),
-    /// It can't be the name of a key.
+    /// The key name is invalid.
     #[error("{0:?} can't be the name of a key in Vault")]
     Key(String),
-    /// The program can't speak HTTP.
+    /// The HTTP client could not be created.
     #[error("no connection to a Vault can be made")]
     Http(#[from] reqwest::Error),
 }
 
-/// A key of Vault's transit engine. Its versions are master keys of their own: Vault wraps with the newest.
+/// A key in Vault's transit engine. Each key version counts as a master key, and Vault wraps with the newest.
 pub struct VaultKeys {
     http: Client,
     address: Url,
@@ -53,9 +54,10 @@ fn unavailable(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::KeyUnavailable, text)
 }
 
-/// Clients are told what the system says of the connection. All else may name addresses, and is for the log.
+/// Converts a connection error. Clients see only the OS error; the rest may contain addresses and is only
+/// logged.
 fn silent(error: reqwest::Error) -> Failure {
-    // The address may hold a password.
+    // The URL may contain a password.
     let error = error.without_url();
     tracing::warn!(?error, "Vault does not answer");
     let innermost = successors(error.source(), |&cause| cause.source()).last();
@@ -67,7 +69,8 @@ fn silent(error: reqwest::Error) -> Failure {
 }
 
 impl VaultKeys {
-    /// `key`: its name in the engine that is mounted at `transit/`. The token is read anew from its file for each question, so that it may be replaced.
+    /// `key` is the key's name in the engine mounted at `transit/`. The token file is reread for each
+    /// request, so the token can be rotated.
     ///
     /// # Errors
     /// See [`VaultError`].
@@ -81,7 +84,7 @@ impl VaultKeys {
         Ok(Self { http, address: found, key: key.to_owned(), token_file })
     }
 
-    /// Asks for `encrypt` or `decrypt`, and gives the field of the answer that is wanted.
+    /// Calls `encrypt` or `decrypt`, and returns `field` from the response.
     async fn ask(&self, what: &str, asked: Value, field: &str) -> Result<String, Failure> {
         let file = self.token_file.clone();
         let token = tokio::task::spawn_blocking(move || std::fs::read_to_string(file)).await;
@@ -104,7 +107,7 @@ impl VaultKeys {
             bytes.extend_from_slice(&piece);
         }
         let told: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        // It may also be asked too much for a moment.
+        // Server errors and rate limiting are transient.
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(Failure::new(
                 ErrorCode::Unavailable,
@@ -123,7 +126,7 @@ impl VaultKeys {
     }
 
     async fn wrapped(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
-        // With its id, so that nobody can put one secret in another's place.
+        // Include the ID, so that one secret cannot be substituted for another.
         let plain = STANDARD.encode([&secret[..], id.as_bytes()].concat());
         let sealed = self.ask("encrypt", json!({ "plaintext": plain }), "ciphertext").await?;
         let version = sealed.strip_prefix("vault:").and_then(|rest| rest.split_once(':'));
@@ -152,7 +155,7 @@ impl VaultKeys {
     }
 }
 
-/// What Vault says is wrong.
+/// Joins the error messages in a Vault response.
 fn errors(told: &Value) -> String {
     let all = told.get("errors").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     all.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("; ")

@@ -1,4 +1,4 @@
-//! Those who wait for changes, by way of a filer that is asked again and again.
+//! Tests of change feed long polling, which polls the filer repeatedly.
 
 use hay_client::filer::{Changes, Since};
 use hay_proto::v1::{self, changes_request};
@@ -7,12 +7,12 @@ use super::inner::World;
 use super::*;
 use crate::routes::changes::next_page;
 
-/// The cursor of a place.
+/// Returns the cursor for position `at`.
 fn place(at: u8) -> Bytes {
     Bytes::copy_from_slice(&[at; 16])
 }
 
-/// The next page that the test has thought of. Each begins where the one before has ended.
+/// Serves the next scripted page, and records the cursor it was requested with.
 pub(super) fn answer(
     world: &mut World,
     request: v1::ChangesRequest,

@@ -1,4 +1,4 @@
-//! Chunks that are stored compressed, and what happens where they do not decode.
+//! Tests of compressed chunks, including data that fails to decode.
 
 use hay_common::codec::{Encoder, FRAME_BYTES};
 use hay_proto::v1;
@@ -15,7 +15,7 @@ pub(super) fn noise(len: usize) -> Bytes {
     bytes.into()
 }
 
-/// Letters of which each takes half a byte: what is stored of them is long enough to matter.
+/// Random letters that compress to about half their size, so the stored data is still large.
 fn letters(len: usize) -> Bytes {
     noise(len).iter().map(|byte| b'a' + byte % 16).collect()
 }
@@ -32,7 +32,7 @@ pub(super) fn located(references: Vec<v1::ChunkRef>) -> Vec<LocatedChunk> {
     references.into_iter().enumerate().map(located).collect()
 }
 
-/// Stores a small file and says where it is.
+/// Stores a small file and returns its chunk's location.
 async fn put_small(app: &Arc<App>, inner: &Inner, bytes: &Bytes) -> LocatedChunk {
     let put = put_known(app, &caller(), &ask(app), small(bytes)).await.unwrap();
     assert_eq!((put.entry.size, put.entry.content_hash), (bytes.len() as u64, Some(sha(bytes))));
@@ -125,19 +125,19 @@ async fn what_is_large_comes_by_streams_compressed_or_not() {
     }
     assert!(came == bytes);
     let world = inner.0.lock();
-    // Where the frames are, and what is as short.
+    // Only the frame table and other short reads use unary calls.
     assert!(world.read_by_call.iter().all(|bytes| *bytes as usize <= DOWNLOAD_PIECE_BYTES));
     let streams = world.calls.iter().filter(|call| **call == "read").count();
     assert!(streams > 5, "{streams} streams for 8 MiB");
 }
 
-/// The first server gives other bytes than were stored, and knows nothing of it: checksums were made of them.
+/// The first server returns wrong bytes that match their checksum, so it cannot detect the corruption.
 #[tokio::test]
 async fn data_that_do_not_decode_are_read_from_another_replica() {
     let (inner, replica) = (Inner::default(), Inner::default());
     inner.0.lock().replica = Some(replica.clone());
     let app = app_with(&inner, GatewayConfig::default());
-    // Either may be the first that is asked: that follows from the hash.
+    // Try several contents, because the hash determines which replica is read first.
     for len in 5000..5008 {
         let bytes = text(len);
         inner.0.lock().needles.clear();
@@ -150,7 +150,7 @@ async fn data_that_do_not_decode_are_read_from_another_replica() {
         assert_eq!(read_whole(&app, &caller(), &source(), wanted.clone()).await.unwrap(), bytes);
         assert!(!inner.0.lock().calls.contains(&"report"));
 
-        // Where none is whole it is damage like any other.
+        // If no replica is intact, the copy is reported as corrupt.
         replica.0.lock().needles.values_mut().for_each(|needle| *needle = spoilt(needle));
         let failure = read_whole(&app, &caller(), &source(), wanted).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::Corrupt);

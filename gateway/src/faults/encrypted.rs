@@ -1,4 +1,4 @@
-//! Contents that are sealed before they leave the gateway.
+//! Tests that contents are encrypted before they leave the gateway.
 
 use hay_common::encryption::{Encryption, Lock, SealWith};
 use hay_common::ids::DomainKeyId;
@@ -15,7 +15,7 @@ fn with_key() -> GatewayConfig {
     GatewayConfig { masters: Some(Arc::new(keys)), ..GatewayConfig::default() }
 }
 
-/// Has the filer want everything sealed with the secret of this id.
+/// Makes the filer require encryption under the secret with this ID.
 async fn want_sealed(inner: &Inner, id: u128) -> SealWith {
     let masters = with_key().masters.unwrap();
     let key = masters.wrap(DomainKeyId::from_random(id), [id as u8; 32]).await.unwrap();
@@ -24,7 +24,7 @@ async fn want_sealed(inner: &Inner, id: u128) -> SealWith {
     with
 }
 
-/// Whether a text or the name of a content can be found in what was stored.
+/// Whether the stored bytes contain plaintext or the content's hash.
 fn shows(stored: &[u8], content: &[u8]) -> bool {
     let has = |part: &[u8]| stored.windows(part.len()).any(|window| window == part);
     has(&TEXT[..8]) || has(&sha(content).0[..8])
@@ -78,7 +78,7 @@ async fn a_large_file_is_sealed_and_every_range_of_it_reads_back() {
             assert!(came == bytes[range.0..range.1], "{range:?}");
         }
         nothing_is_held(&app, "after all was read").await;
-        // Whoever has the disks and what the filer says has nothing without the master key.
+        // The disks and the metadata are useless without the master key.
         let without = app_with(&inner, GatewayConfig::default());
         let lock = Some(Box::new(Lock { key: with.key.clone(), content_key: Vec::new() }));
         let located = LocatedChunk { lock, ..located(references).remove(0) };
@@ -102,7 +102,7 @@ async fn without_a_master_key_nothing_is_stored_in_the_clear() {
     assert!(world.needles.is_empty() && world.staged.is_empty() && world.files.is_empty());
 }
 
-/// Whoever stores something again may have the last copy that anybody can read, and give it up then.
+/// A client that uploads existing content may hold the last readable copy, and delete it afterwards.
 #[tokio::test]
 async fn what_the_tenant_has_counts_only_where_it_opens() {
     let inner = Inner::default();
@@ -125,7 +125,7 @@ async fn what_the_tenant_has_counts_only_where_it_opens() {
     assert!(world.needles.is_empty() && world.staged.is_empty(), "all of it was there");
 }
 
-/// The answer to the put may say that something else holds by then.
+/// The filer's reply to a write may require a different secret than the one already applied.
 #[tokio::test]
 async fn what_was_sealed_for_one_is_sealed_anew_for_another() {
     let inner = Inner::default();

@@ -1,4 +1,4 @@
-//! Inner services that fail on demand, in ways that real processes can't be made to.
+//! Fake internal services that fail on demand, in ways that are hard to provoke in real processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,61 +25,61 @@ use crate::memory::gauge::BufferGauge;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// A large directory that is removed.
+/// ID of the large directory being deleted.
 const BEGUN: &[u8] = &[7; 16];
 
-/// What the services hold and what they are to say next.
+/// The state and scripted responses of the fake services.
 #[derive(Default)]
 pub(super) struct World {
     /// (volume, cookie) → bytes.
     pub(super) needles: BTreeMap<(u32, u32), Bytes>,
-    /// path → content as it was committed.
+    /// path → committed content.
     pub(super) files: BTreeMap<Vec<u8>, Content>,
-    /// manifest → references in their order.
+    /// manifest → references, in order.
     pub(super) manifests: BTreeMap<Vec<u8>, Vec<v1::ChunkRef>>,
     pub(super) abandoned: Vec<Vec<u8>>,
-    /// Copies that lists, or what was given up, have named to the filer.
+    /// Number of new copies reported to the filer, in manifests or discards.
     pub(super) named: usize,
-    /// What the gateway held in buffers whenever a manifest was given up, if it is to be looked at.
+    /// The gateway's buffered bytes each time a manifest was abandoned. Recorded only if `buffers` is set.
     pub(super) held_at_abandon: Vec<u64>,
     pub(super) buffers: Option<BufferGauge>,
-    /// Hashes that the tenant is said to own.
+    /// Hashes that the filer reports as owned by the tenant.
     pub(super) owned: Vec<Vec<u8>>,
     pub(super) append_failures: VecDeque<ErrorCode>,
     pub(super) commit_failures: VecDeque<ErrorCode>,
-    /// How long the filer takes over references to a list.
+    /// How long the filer takes to add references to a manifest.
     pub(super) adding_takes: Duration,
     pub(super) read_failures: VecDeque<ErrorCode>,
-    /// The chunk list of a long file …
+    /// The manifest of a large file.
     pub(super) listed: Vec<v1::LocatedChunk>,
-    /// … and what whoever asks for it is told instead.
+    /// If set, manifest reads fail with this code.
     pub(super) list_failure: Option<ErrorCode>,
-    /// What whoever asks for a file is told.
+    /// If set, path lookups fail with this code.
     pub(super) resolve_failure: Option<ErrorCode>,
-    /// Every reading that is open has one.
+    /// Each open read stream holds a clone.
     pub(super) readings: Arc<()>,
-    /// Bytes of each read that was no stream.
+    /// Length of each unary read.
     pub(super) read_by_call: Vec<u32>,
     pub(super) calls: Vec<&'static str>,
-    /// Session and number of everything that could make a file appear.
+    /// Session and sequence number of each call that could publish a file.
     pub(super) numbers: Vec<(Bytes, u64)>,
-    /// A second server that holds the volumes, if there is one.
+    /// An optional second volume server with the same volumes.
     pub(super) replica: Option<Inner>,
     /// Whether the caller is the administrator.
     pub(super) administrator: bool,
-    /// What the filer tells of changes, call by call: where a page ends, and the path of its change, if it has one.
+    /// Scripted change feed pages: the end cursor, and the path of the page's change if it has one.
     pub(super) changes: VecDeque<(u8, Option<&'static str>)>,
-    /// What came with puts that succeeded.
+    /// Staged copies sent with successful writes.
     pub(super) staged: Vec<v1::StagedCopy>,
-    /// Contents up to so many bytes may come with their puts.
+    /// Maximum size of a staged content.
     pub(super) stage_bytes_max: u32,
-    /// The same where the filer was asked before.
+    /// The same limit, as returned by `Begin`.
     pub(super) begun_stage_bytes_max: u32,
-    /// What contents are to be sealed with.
+    /// The encryption that the filer requires.
     pub(super) seal: Option<v1::SealWith>,
-    /// The secret of all that the tenant has.
+    /// The secret of all the tenant's existing copies.
     pub(super) opener: Option<v1::DomainKey>,
-    /// What the filer says of itself; nothing, it does not say.
+    /// The filer's status. With `None`, the call fails.
     pub(super) filer_status: Option<v1::FilerStatusReply>,
 }
 
@@ -99,7 +99,7 @@ fn good_token() -> Bytes {
 }
 
 impl Inner {
-    /// Of the servers that hold every volume.
+    /// Addresses of the servers, each of which holds every volume.
     fn addresses(&self) -> Vec<&'static str> {
         let replica = self.0.lock().replica.as_ref().map(|_| REPLICA);
         [ADDRESS].into_iter().chain(replica).collect()
@@ -151,7 +151,7 @@ impl Inner {
                 references.extend(add.chunks);
                 v1::Outcome::default()
             }
-            // After the first command another directory has the name.
+            // After the first command, the name belongs to another directory.
             Op::Delete(delete) => match world.calls.iter().filter(|call| **call == "delete").count() {
                 1 => {
                     let directory = Bytes::from_static(BEGUN);
@@ -264,7 +264,7 @@ impl Filer for Inner {
     }
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Answer<v1::ChangesReply> {
         if self.0.lock().changes.is_empty() {
-            // As a filer waits for the next one.
+            // Wait for a change, as a real filer would.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         super::changes::answer(&mut self.0.lock(), request.into_inner())
@@ -430,9 +430,9 @@ impl Volume for Inner {
     }
 }
 
-/// Where the first volume server is, which takes the appends.
+/// Address of the first volume server, which takes the appends.
 pub(super) const ADDRESS: &str = "in-process";
-/// Where the second one is.
+/// Address of the second volume server.
 pub(super) const REPLICA: &str = "replica";
 
 #[tonic::async_trait]

@@ -1,4 +1,4 @@
-//! What the gateway repeats silently, and what it leaves behind when it can't.
+//! Fault injection tests: which failures the gateway retries, and how it cleans up after the others.
 
 mod changes;
 mod compressed;
@@ -50,19 +50,20 @@ use crate::tokens::Tokens;
 use inner::{ADDRESS, Inner, REPLICA};
 
 const CHUNK: usize = 300_000;
-/// What ends sooner than this in a good run; never what is measured.
+/// A generous timeout that a passing run never reaches. No test measures against it.
 const SOME_TIME: Duration = Duration::from_secs(30);
 
 fn app(inner: &Inner) -> Arc<App> {
     app_with(inner, GatewayConfig::default())
 }
 
-/// A gateway whose services hold nothing.
+/// Returns a gateway with empty fake services.
 pub(crate) fn app_alone() -> Arc<App> {
     app(&Inner::default())
 }
 
-/// Threads that compress hold their memory a little longer than an upload that has failed, and give it back, too.
+/// Asserts that all buffers are released. Waits, because compression threads can hold memory briefly after an
+/// upload fails.
 async fn nothing_is_held(app: &App, when: &str) {
     let emptied = tokio::time::timeout(SOME_TIME, app.buffers.emptied()).await;
     assert!(emptied.is_ok(), "{when}: {} bytes are held for nobody", app.buffers.held());
@@ -95,7 +96,7 @@ fn caller() -> Authenticated {
     let (tokens, clock) = (Tokens::new(&key()), SystemClock::shared());
     let issuers = Issuers::new(&OidcConfig::default(), &clock);
     let caller = Authenticated::from_headers(&headers, (&tokens, &issuers), clock.as_ref());
-    // Nobody has to be asked for anything.
+    // Parsing an API key needs no I/O.
     caller.now_or_never().unwrap().unwrap()
 }
 
@@ -116,12 +117,12 @@ fn ask(app: &App) -> PutAsk {
     }
 }
 
-/// A small body as it arrives.
+/// A small body as received.
 fn small(bytes: &Bytes) -> FullChunk {
     FullChunk::new(bytes.clone(), None, None)
 }
 
-/// Stores a small file for somebody who waits for it.
+/// Stores a small file and waits for the result.
 async fn put_known(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -135,7 +136,7 @@ fn sha(bytes: &[u8]) -> ContentHash {
     ContentHash(Sha256::digest(bytes).into())
 }
 
-/// Sends `sent` of a body that announces `announced` bytes, as a large file.
+/// Uploads `sent` as a large file, in a body whose declared length is `announced`.
 async fn upload(
     app: &Arc<App>,
     sent: &[u8],
@@ -232,7 +233,7 @@ async fn what_the_tenant_owns_is_not_sent_again_unless_its_copy_is_gone() {
     let app = app(&inner);
     upload(&app, &bytes, bytes.len(), None).await.unwrap();
     assert!(inner.0.lock().needles.is_empty());
-    // The first references fail: their chunks are appended, and the file is whole all the same.
+    // The first references fail, so their chunks are appended and the file is still complete.
     inner.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
     inner.0.lock().manifests.clear();
     upload(&app, &bytes, bytes.len(), None).await.unwrap();
@@ -290,7 +291,8 @@ async fn what_is_on_its_way_to_the_filer_when_an_upload_fails_is_known_to_it() {
     let bytes = body(3);
     let (first, rest) = bytes.split_at(CHUNK);
     let (world, rest) = (inner.clone(), data(rest));
-    // The clock goes on when all else is done: the first chunk is being referred to by then.
+    // The paused clock advances only when all tasks are idle, so the first chunk's reference is in flight by
+    // then.
     let rest = async move {
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.0.lock().append_failures.push_back(ErrorCode::Internal);
@@ -313,10 +315,10 @@ async fn what_is_on_its_way_to_the_filer_when_an_upload_fails_is_known_to_it() {
 #[tokio::test]
 async fn while_an_upload_is_given_up_nothing_is_held_for_it() {
     let inner = Inner::default();
-    // A thread that compresses might hold some at that very moment.
+    // Disable compression, since its thread might still hold memory at that moment.
     let app = app_with(&inner, GatewayConfig { compress: false, ..GatewayConfig::default() });
     inner.0.lock().buffers = Some(app.buffers.clone());
-    // A while after the third chunk was begun.
+    // Delay the failure until the third chunk has started.
     inner.0.lock().append_failures.extend([ErrorCode::StaleEpoch; 4]);
     inner.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
     let bytes = body(3);
@@ -354,7 +356,7 @@ async fn a_read_that_fails_is_tried_again() {
     inner.0.lock().read_failures.push_back(ErrorCode::VolumeNotFound);
     assert_eq!(&read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap()[..], b"234");
     assert!(!inner.0.lock().calls.contains(&"report"));
-    // The filer knows the file: a needle that stays away is damage, not absence.
+    // The file exists in the filer, so a persistently missing needle is corruption, not absence.
     for code in [ErrorCode::NotFound, ErrorCode::Corrupt] {
         inner.0.lock().read_failures.extend([code; 4]);
         let failure = read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap_err();
@@ -364,20 +366,20 @@ async fn a_read_that_fails_is_tried_again() {
         world.calls.clear();
         world.read_failures.clear();
     }
-    // The only server that lives starts again: some seconds, not some milliseconds.
+    // The only live server restarts, which takes seconds rather than milliseconds.
     inner.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
     assert_eq!(&read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap()[..], b"234");
     inner.0.lock().read_failures.push_back(ErrorCode::Internal);
     let failure = read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Internal);
-    // Taken back while it is read: the old location is no way around that.
+    // The share is revoked during the read. The old location must not bypass that.
     inner.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
     inner.0.lock().resolve_failure = Some(ErrorCode::ShareWithdrawn);
     let failure = read_whole(&app, &caller(), &source, wanted).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::ShareWithdrawn);
 }
 
-/// A download of four chunks of 8 MiB that lie in one volume each.
+/// Returns a download of four 8 MiB chunks.
 fn download(app: &Arc<App>, inner: &Inner) -> Download {
     let chunk_bytes = 8 << 20;
     let located = |number: u32| {
@@ -416,7 +418,7 @@ async fn downloads_that_stall_slow_no_other_down() {
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
     let held = app.buffers.held();
-    // The budget, and the small pieces that everybody may hold.
+    // The budget, plus the small pieces that every download may hold.
     let bound = app.config.download_budget_bytes + 40 * 5 * DOWNLOAD_PIECE_BYTES;
     assert!(held <= bound as u64, "{held} bytes are held by those who stall");
     inner.0.lock().calls.clear();
@@ -428,10 +430,10 @@ async fn downloads_that_stall_slow_no_other_down() {
         came += piece.len();
     }
     assert_eq!(came, 32 << 20);
-    // Each chunk is read once, and in no small pieces. Those in transit may have been read anew meanwhile.
+    // Each chunk is read once, and not in small pieces. Parts in transit may have been reread meanwhile.
     let reads = inner.0.lock().calls.iter().filter(|c| **c == "read").count();
     assert!(reads < 4 + 40, "{reads} readings");
-    // Those who stalled get all of their bytes, too.
+    // The stalled downloads also receive all their bytes.
     stalled.drain(3..37);
     for mut stream in stalled {
         let mut came = 0;

@@ -1,4 +1,4 @@
-//! Files that go while they are read.
+//! Tests of files that are deleted during a download.
 
 use hay_common::ids::ManifestId;
 use hay_common::limits::REFS_PER_ROW_MAX;
@@ -9,7 +9,7 @@ use crate::limits::DOWNLOAD_CHUNKS_KNOWN_MAX;
 const CHUNKS: u32 = 3 * REFS_PER_ROW_MAX as u32 + 5;
 const CHUNK_BYTES: usize = 1000;
 
-/// A download of a file with a list of several pages, of which the first is known.
+/// Returns a download whose manifest has several pages, of which the first is known.
 fn long(app: &Arc<App>, inner: &Inner) -> Download {
     let located = |number: u32| {
         inner.0.lock().needles.insert((1, number), vec![number as u8; CHUNK_BYTES].into());
@@ -33,7 +33,8 @@ fn long(app: &Arc<App>, inner: &Inner) -> Download {
     Download { app: app.clone(), caller: caller(), source, plan }
 }
 
-/// Reads a little, has the filer answer so from then on, and reads the rest. Gives the bytes that came, and whether those are all.
+/// Reads a few chunks, makes manifest reads fail with `answer`, and reads the rest. Returns the bytes
+/// received and whether the download completed.
 async fn read_while(app: &Arc<App>, inner: &Inner, answer: ErrorCode) -> (usize, bool) {
     let mut stream = long(app, inner).start().await.unwrap();
     let mut came = 0;
@@ -54,7 +55,7 @@ async fn a_long_file_comes_whole_though_it_is_removed_while_it_is_read() {
     let app = app(&inner);
     let all = CHUNKS as usize * CHUNK_BYTES;
     assert_eq!(read_while(&app, &inner, ErrorCode::NotFound).await, (all, true));
-    // Where too many long files are read at once nothing is known beforehand.
+    // When the prefetch budget is exhausted, no further pages are known in advance.
     inner.0.lock().list_failure = None;
     let taken =
         app.downloads.places_for_chunks(DOWNLOAD_CHUNKS_KNOWN_MAX).expect("all places are given back");

@@ -1,4 +1,4 @@
-//! Small contents that go with their puts, and come with their files.
+//! Tests of staged contents, whose bytes travel with the commit and with the lookup.
 
 use hay_common::codec::Encoder;
 use hay_common::staged::StagedData;
@@ -44,13 +44,13 @@ async fn where_the_filer_takes_none_the_content_goes_to_a_volume_and_the_client_
         put_known(&app, &caller(), &ask(&app), small(&Bytes::from_static(b"again"))).await.unwrap();
         let world = inner.0.lock();
         assert_eq!(world.calls, ["put", "begin", "append", "put"], "{code}");
-        // One number for all of it: a first try that comes late finds the answer, and brings nothing back. In a session that is over
-        // nothing can come late.
+        // All attempts share a sequence number, so a delayed first attempt gets the stored reply and cannot
+        // restore old data. An expired session accepts no delayed commands.
         let [first, begun, last] = &world.numbers[..] else { panic!("{:?}", world.numbers) };
         assert_eq!((begun, first == begun), (last, code == ErrorCode::CopyGone), "{code}");
         assert_eq!(world.needles.values().collect::<Vec<_>>(), [b"again".as_slice()]);
     }
-    // What it refuses for another reason is refused.
+    // Other errors are passed on to the client.
     let inner = open_to(100);
     inner.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
     let app = app(&inner);
@@ -59,14 +59,14 @@ async fn where_the_filer_takes_none_the_content_goes_to_a_volume_and_the_client_
     assert_eq!(inner.0.lock().calls, ["put"]);
 }
 
-/// When a client goes away, hyper drops what answers it.
+/// When a client disconnects, hyper drops its handler.
 #[tokio::test(start_paused = true)]
 async fn what_is_in_a_volume_is_named_though_the_client_goes_away_before() {
     let inner = open_to(100);
     let app = app(&inner);
-    // With the session the filer says how much it takes.
+    // Opening a session tells the gateway the staging limit.
     app.deps.filer.session().await.unwrap();
-    // Then it takes none, and hears only at the second try what is in the volume.
+    // The filer then refuses staging, and accepts the appended copy only on the second attempt.
     inner.0.lock().commit_failures.extend([ErrorCode::CopyGone, ErrorCode::SequencePassed]);
     let path = "/api/nfs/files/a/file";
     let (head, ()) = Request::put(path).header("content-length", "5").body(()).unwrap().into_parts();
@@ -105,7 +105,7 @@ async fn a_number_that_others_have_passed_costs_no_second_copy() {
     assert_eq!((begun, begun.0 == last.0, begun.1 < last.1), (passed, true, true));
 }
 
-/// A content as the filer sends it with its file.
+/// A staged chunk as the filer returns it with its file.
 fn located(bytes: &Bytes, codec: Codec, data: StagedData) -> LocatedChunk {
     let copy = Copy {
         id: CopyId::from_random(1),
@@ -142,7 +142,7 @@ async fn what_came_with_the_file_is_read_without_another_call() {
         let wanted = Wanted { located, start: 0, end: 8000 };
         let damaged = read_whole(&app, &caller(), &source, wanted).await.unwrap_err();
         assert_eq!(damaged.code, ErrorCode::Corrupt);
-        // So the next put of the content brings another copy.
+        // The report makes the next PUT of the content store a new copy.
         assert_eq!(std::mem::take(&mut inner.0.lock().calls), ["report"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What is told of a cluster of which parts don't answer.
+//! Tests of the cluster status when some roles are unreachable.
 
 use http_body_util::BodyExt;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Uploads that go on by bodies which are cut anywhere, while copies go away.
+//! Tests of sequential uploads with arbitrarily truncated bodies and disappearing copies.
 
 use hay_client::filer::{Attributes, Upload, UploadSeen};
 use hay_common::ids::{PrincipalId, UploadId};
@@ -14,7 +14,7 @@ fn end(listed: &[v1::LocatedChunk]) -> u64 {
     listed.last().map_or(0, |last| last.offset + u64::from(last.chunk.as_ref().unwrap().size))
 }
 
-/// What the filer does with chunks of an upload that has less than one full chunk.
+/// Simulates the filer adding pieces to an upload that is shorter than one chunk.
 pub(super) fn take(listed: &mut Vec<v1::LocatedChunk>, take: v1::TakeChunks) {
     assert_eq!(take.behind, Some(end(listed)), "it goes on behind what there is");
     if take.offset == 0 {
@@ -27,7 +27,7 @@ pub(super) fn take(listed: &mut Vec<v1::LocatedChunk>, take: v1::TakeChunks) {
     }
 }
 
-/// An upload, and all that was sent of it.
+/// An upload, and all bytes sent to it.
 struct Growing {
     inner: Inner,
     app: Arc<App>,
@@ -61,7 +61,7 @@ impl Growing {
         (Ongoing { id, caller: caller(), begun_by: None }, upload)
     }
 
-    /// Sends `bytes` of a body that announces more, or as many.
+    /// Sends `bytes` in a body whose declared length, `announced`, may be larger.
     async fn send(&mut self, bytes: &[u8], announced: usize, digest: Option<Announced>) -> Appended {
         let clock = ManualClock::at(0);
         let steps = bytes.chunks(5_000).map(|part| (Duration::ZERO, data(part))).collect();
@@ -80,7 +80,7 @@ impl Growing {
         appended
     }
 
-    /// What the filer knows of, as it is in the volumes.
+    /// Returns the upload's data by reading the needles that the filer lists.
     fn stored(&self) -> Vec<u8> {
         let world = self.inner.0.lock();
         let needle = |located: &v1::LocatedChunk| {
@@ -96,7 +96,7 @@ impl Growing {
 async fn an_upload_keeps_all_that_came_of_bodies_that_are_cut_anywhere() {
     for seed in 0..6 {
         let (random, mut growing) = (SeededRandom::shared(seed), Growing::new());
-        // More parts than are kept beside each other.
+        // Send enough pieces to force a merge.
         for step in 0..150 {
             let of = format!("seed {seed}, body {step}");
             let announced = 1 + random.u32() as usize % 20_000;

@@ -1,4 +1,4 @@
-//! A gateway on a socket, and clients that break rules or take their time.
+//! Tests of a gateway on a real socket, with slow or misbehaving clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Wire {
         stream
     }
 
-    /// All that comes until the connection ends.
+    /// Sends a request and returns everything received until the connection closes.
     async fn ask(&self, head: &str, body: &[u8]) -> String {
         let head = format!("{head}\r\nConnection: close\r\n\r\n");
         let mut stream = self.open(&[head.as_bytes(), body].concat()).await;
@@ -56,7 +56,7 @@ impl Wire {
 
 async fn rest(stream: &mut TcpStream) -> String {
     let mut answer = Vec::new();
-    // A reset ends it as well.
+    // A reset also ends the response.
     let _ = tokio::time::timeout(SOME_TIME, stream.read_to_end(&mut answer)).await.expect("still open");
     String::from_utf8_lossy(&answer).into_owned()
 }
@@ -82,12 +82,12 @@ fn h2_field(name: &str, value: &str) -> Vec<u8> {
     [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
 }
 
-/// HEADERS of a PUT, without END_STREAM.
+/// The HEADERS frame of a PUT, without END_STREAM.
 fn h2_put(path: &str) -> Vec<u8> {
     h2_put_with(1, path, &[])
 }
 
-/// The same on any stream, with further fields.
+/// Like `h2_put`, on any stream and with extra header fields.
 fn h2_put_with(stream: u8, path: &str, more: &[u8]) -> Vec<u8> {
     let fields = [
         (":method", "PUT"),
@@ -112,7 +112,7 @@ async fn an_upload_that_is_reset_is_never_a_file_whatever_the_reason() {
             sent.extend(frame(0, 0, 1, part));
         }
         let reset = frame(3, 0, 1, &NO_ERROR);
-        // A stream that ends well on the same connection afterwards shows that the reset was seen.
+        // A later successful stream on the same connection proves that the reset was processed.
         let mut after = h2_put("/api/nfs/files/whole");
         after[8] = 3;
         after.extend(frame(0, 1, 3, b"abc"));
@@ -139,20 +139,20 @@ async fn an_upload_that_is_reset_is_never_a_file_whatever_the_reason() {
 
 #[tokio::test]
 async fn uploads_that_are_reset_keep_their_places_until_nobody_works_for_them() {
-    // A quarter of it is for small bodies: one of them, and another has it.
+    // A quarter of the budget is for small bodies. That fits exactly one, which `other` holds.
     let chunk_budget_bytes = 5 * SMALL_BODY_BYTES_MAX;
     let wire = wire(GatewayConfig { bodies_max: 4, chunk_budget_bytes, ..GatewayConfig::default() }).await;
     let mut other = wire.app.uploads.share();
     other.grow(SMALL_BODY_BYTES_MAX).await.unwrap();
     let length = h2_field("content-length", "100000");
     let upload = |n| [h2_put_with(n, "/api/nfs/files/left", &length), frame(0, 0, n, b"abc")].concat();
-    // As many as one caller may have.
+    // The most that one caller may have in flight.
     let streams = [1, 3, 5];
     let mut stream = wire.open(&[PREFACE, &streams.map(upload).concat()].concat()).await;
-    // All that was sent has come, and waits for room.
+    // Everything sent has arrived and is waiting for memory.
     let waiting = SMALL_BODY_BYTES_MAX + streams.len() * b"abc".len();
     until(|| wire.app.buffers.held() == waiting as u64).await;
-    // Whoever answers a request has the gateway in hand, so it shows when nobody does any more.
+    // Each handler holds an `Arc` of the gateway, so the count shows when the handlers are dropped.
     let answering = Arc::strong_count(&wire.app);
     stream.write_all(&streams.map(|n| frame(3, 0, n, &NO_ERROR)).concat()).await.unwrap();
     until(|| Arc::strong_count(&wire.app) <= answering - streams.len()).await;
@@ -224,7 +224,7 @@ async fn whoever_is_not_known_does_not_hear_what_is_wrong_with_a_request() {
         ("GET /api/nfs/tenants?limit=0", "", 400),
         ("GET /api/nfs/tenants/%ff", "", 400),
         ("GET /api/nfs/keys?limit=0", "", 400),
-        // Nor does it cost a command.
+        // An invalid token must not cause a filer command either.
         ("DELETE /api/nfs/shares/01234567-89ab-4cde-8f01-23456789abcd", "", 204),
     ] {
         let more = if more.is_empty() { String::new() } else { format!("\r\n{more}") };
@@ -232,7 +232,7 @@ async fn whoever_is_not_known_does_not_hear_what_is_wrong_with_a_request() {
         assert_eq!(wire.status(&asked("unknown"), b"").await, 401, "{request} {more}");
         assert_eq!(wire.status(&asked("t"), b"").await, status, "{request} {more}");
     }
-    // The same of a body that is not what it was said to be.
+    // The same holds for a body that does not match its digest.
     let digest =
         "Content-Length: 3\r\nContent-Digest: sha-256=:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=:";
     assert_eq!(wire.status(&format!("{BAD}\r\n{digest}"), b"abc").await, 401);
@@ -267,7 +267,7 @@ async fn uploads_that_stall_take_no_place_from_others_and_unknown_ones_none_at_a
     while wire.inner.0.lock().calls.iter().filter(|c| **c == "whoami").count() < 5 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // Their bodies are missing, so one place is enough for everybody else.
+    // Uploads that are waiting for their bodies hold no request permit, so one permit serves everyone else.
     assert_eq!(wire.status(&format!("{PUT}\r\nContent-Length: 3"), b"abc").await, 201);
     drop(known);
 }
@@ -352,8 +352,8 @@ async fn connections_that_rest_keep_nobody_out_and_those_at_work_stay() {
     assert_eq!(wire.files(), 5);
 }
 
-/// Does something by a paused clock that goes in small steps. It would jump as soon as there is nothing left to do here, and of what is on its way through a
-/// socket it knows nothing.
+/// Runs `work` while the paused clock advances in small steps. Otherwise the clock would jump whenever the
+/// runtime is idle, even with data in flight on a socket.
 async fn in_small_steps<T>(work: impl Future<Output = T>) -> T {
     let steps = async {
         loop {

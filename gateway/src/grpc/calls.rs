@@ -1,5 +1,6 @@
-//! The HTTP API by gRPC: a method is named as the row of the table of routes that it stands for, and its messages have the fields of the
-//! JSON. What it asks for goes the way of a request from there on, so that there is one handler and one set of checks.
+//! The HTTP API over gRPC. Each method is named after a row of the route table, and its messages have the
+//! same fields as the JSON. Calls are translated into HTTP requests, so both protocols share the handlers and
+//! checks.
 
 use std::sync::{Arc, LazyLock};
 
@@ -31,19 +32,19 @@ use crate::request::unread::RequestBody;
 use crate::routes::table::{Content, Operation};
 use crate::routes::{Ask, TABLE, behind_the_door};
 
-/// None would be a mistake in the build, which a test finds: then there is no method but those of `Changes`.
+/// `None` means a broken build, which a test detects. Only the `Changes` service would then be available.
 static POOL: LazyLock<Option<DescriptorPool>> = LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).ok());
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// A method, and the row of the table behind it.
+/// A gRPC method and its row in the route table.
 #[derive(Clone)]
 pub(super) struct Call {
     method: MethodDescriptor,
     operation: &'static Operation,
 }
 
-/// The call that a path names, as in `/haystore.api.v1.Accounts/ListUsers`.
+/// Looks up a method by its path, such as `/haystore.api.v1.Accounts/ListUsers`.
 pub(super) fn call(path: &str) -> Option<Call> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     let service = POOL.as_ref()?.get_service_by_name(service)?;
@@ -53,7 +54,7 @@ pub(super) fn call(path: &str) -> Option<Call> {
     Some(Call { method, operation })
 }
 
-/// Answers a call of somebody who is known.
+/// Handles a call from an authenticated caller.
 pub(super) async fn answer(
     app: &Arc<App>,
     caller: Authenticated,
@@ -97,7 +98,7 @@ impl UnaryService<Bytes> for Calling {
                 let room = app.room_for_answer(&caller, asked).await?;
                 let mut response = Response::new(message);
                 if let Some(room) = room {
-                    // For the bytes that are made of it.
+                    // Pass on the memory reservation, which `answer` attaches to the encoded bytes.
                     response.extensions_mut().insert(Arc::new(room));
                 }
                 Ok::<_, Refusal>(response)
@@ -134,7 +135,7 @@ async fn run(
     told(&call.method, reply).await
 }
 
-/// Where a request goes by what its fields say, and its body.
+/// Converts a message's fields into a request URI and body.
 fn asked(operation: &Operation, mut fields: Map<String, Value>) -> Result<(String, Bytes), Failure> {
     let mut take = |name: &str| {
         let text = match fields.remove(name)? {
@@ -162,7 +163,7 @@ fn asked(operation: &Operation, mut fields: Map<String, Value>) -> Result<(Strin
     Ok((path, body))
 }
 
-/// What was answered, as the method's message.
+/// Converts an HTTP response into the method's reply message.
 async fn told(method: &MethodDescriptor, reply: Reply) -> Result<Bytes, Refusal> {
     let broken = |error: &dyn std::fmt::Display| {
         Refusal::new(ErrorCode::Internal, format!("the answer could not be told by gRPC: {error}"))
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
     use crate::openapi::openapi;
 
-    /// The subjects of the table that can be asked about by gRPC. Of files there are bytes, which are not for it.
+    /// The OpenAPI tags whose operations must have gRPC methods. File data uses HTTP only.
     const SUBJECTS: [&str; 6] =
         ["The caller", "Tenants and keys", "Users and groups", "Sharing", "Usage and charges", "Audit log"];
 
@@ -201,14 +202,14 @@ mod tests {
         }
     }
 
-    /// The object among what a field may be.
+    /// Returns the object schema among a field's alternatives.
     fn object<'d>(document: &'d Value, schema: &'d Value) -> &'d Value {
         let schema = resolved(document, schema);
         let choice = schema["anyOf"].as_array().into_iter().flatten().map(|one| object(document, one));
         choice.into_iter().find(|one| one["properties"].is_object()).unwrap_or(schema)
     }
 
-    /// Where a message and the JSON that it stands for differ.
+    /// Returns the fields in which a message differs from its JSON schemas.
     fn differences(
         document: &Value,
         message: &MessageDescriptor,

@@ -1,5 +1,5 @@
-//! Requests that come again under their `Idempotency-Key`, with a body that was stored before. It is only hashed, to see that it is the same: by now there may be
-//! no room for it.
+//! Handles a retry whose `Idempotency-Key` has already been answered. The body is only hashed, to verify that
+//! it is the same, since there may no longer be space or quota to store it.
 
 use bytes::Bytes;
 use hay_client::filer::{Begun, Put, PutFile};
@@ -14,19 +14,19 @@ use super::store::{chunk_of, hash_of};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 
-/// A body of which nothing was stored.
+/// A body that was hashed but not stored.
 pub(crate) struct Hashed {
-    /// As that of the file which has its chunks.
+    /// The content hash that a file with these chunks would have.
     pub(crate) hash: ContentHash,
     pub(crate) size: u64,
-    /// What [`Digest::Wanted`] gave.
+    /// The result of [`Digest::Wanted`].
     pub(crate) sent: Option<ContentHash>,
 }
 
-/// Reads a body to its end.
+/// Reads and hashes a whole body.
 ///
 /// # Errors
-/// What the body says, or `digest_mismatch`.
+/// Fails if the body cannot be read, or with `digest_mismatch`.
 pub(crate) async fn hash_all<B>(chunker: &mut Chunker<B>, digest: Option<Digest>) -> Result<Hashed, Failure>
 where
     B: Body<Data = Bytes> + Unpin,
@@ -52,10 +52,11 @@ where
     Ok(Hashed { hash, size, sent })
 }
 
-/// The answer that a put had before, which is the same to its last byte.
+/// Returns the stored response of an identical earlier write.
 ///
 /// # Errors
-/// `idempotency_conflict` where it was another; `unavailable` where the answer was forgotten meanwhile.
+/// Returns `idempotency_conflict` if the earlier request differed, and `unavailable` if its response has just
+/// expired.
 pub(crate) async fn first_answer(app: &App, caller: &Authenticated, put: &PutFile) -> Result<Put, Failure> {
     let ticket = app.deps.filer.session().await?.ticket();
     match app.deps.filer.begin(token(caller), &ticket, put, None, Some(0)).await? {

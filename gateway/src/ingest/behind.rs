@@ -1,14 +1,16 @@
-//! Storing something by way of a link.
+//! Writes through links.
 
 use hay_common::error::{ErrorCode, Failure};
 
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 
-/// Where something is to be stored, after it was `refused` at a path: by way of the link that stands there or above, if that is why.
+/// If a write to `path` was `refused` because of a link there or in an ancestor, follows the link. Returns
+/// the destination path and the caller in its tree.
 ///
 /// # Errors
-/// What was refused, where there is no link, or none that the caller may follow; `link_revoked`, `link_dangling`.
+/// Returns the original error if there is no link that the caller may follow, or else `link_revoked` or
+/// `link_dangling`.
 pub(crate) async fn behind(
     app: &App,
     caller: &Authenticated,

@@ -1,4 +1,4 @@
-//! A request body, read with a floor under its rate.
+//! Reads a request body while enforcing a minimum rate.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -15,30 +15,30 @@ use crate::memory::buffer::{BufferLoss, ChunkBuffer};
 use crate::memory::rate::{PressureFloor, RateFloor, RateLimits};
 use crate::memory::uploads::News;
 
-/// Why a body gave no more bytes before its end.
+/// Why a body could not be read to its end.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BodyFault {
-    /// Below the rate, or idle while buffers are short.
+    /// The body fell below the minimum rate, or was idle under memory pressure.
     #[error("the body came too slowly: send it again, faster than {0} bytes a second")]
     TooSlow(u64),
-    /// The connection ended, or broke the rules of HTTP.
+    /// The connection closed or violated HTTP.
     #[error("the body ended after {received} bytes{of}: nothing was stored")]
     Incomplete {
-        /// Bytes that came.
+        /// Bytes received.
         received: u64,
-        /// " of N", where N is known.
+        /// " of N" if the length N is known, otherwise empty.
         of: String,
     },
-    /// Larger than any file may be.
+    /// The body exceeds the maximum file size.
     #[error("a file may have {FILE_BYTES_MAX} bytes")]
     TooLarge,
-    /// Buffers stayed short for longer than a body is let wait.
+    /// No buffer became free within the maximum wait.
     #[error("there was no room for the body: nothing was stored, try again")]
     NoRoom,
-    /// Its first bytes were set aside, and the disk did not give them back as they were.
+    /// Spilled data could not be read back intact.
     #[error("what had come of the body could not be read back from disk: nothing was stored, send it again")]
     AsideLost,
-    /// The server is being stopped and nothing comes.
+    /// The body stalled during shutdown.
     #[error("the server is being stopped: nothing was stored, send it again")]
     Stopping,
 }
@@ -56,35 +56,36 @@ impl From<BodyFault> for Failure {
     }
 }
 
-/// How long a body may bring nothing once the server is being stopped.
+/// How long a body may stall during shutdown.
 pub(crate) const STOPPING_PATIENCE: Duration = Duration::from_secs(2);
 
 type NextFrame<B> = Option<Result<Frame<Bytes>, <B as Body>::Error>>;
 
-/// How the end of a body is known.
+/// How the end of a body is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndMark {
-    /// The body gives an error where it was cut: HTTP/1.
+    /// HTTP/1: a truncated body yields an error.
     Given,
-    /// Only the flag of the last frame: HTTP/2. A stream that is reset with `NO_ERROR` looks like one that ended.
+    /// HTTP/2: only the last frame's END_STREAM flag counts, because a reset with `NO_ERROR` otherwise looks
+    /// like a normal end.
     Flag,
 }
 
-/// What a body must keep to.
+/// The limits that apply to a request body.
 #[derive(Clone)]
 pub(crate) struct BodyRules {
-    /// Its floor at any time.
+    /// The minimum rate at all times.
     pub(crate) rate: RateLimits,
-    /// Its floor while others wait for buffers.
+    /// The minimum rate while other uploads are waiting for buffers.
     pub(crate) pressure: RateLimits,
     pub(crate) end: EndMark,
-    /// Once cancelled, a body from which nothing comes any more is given up.
+    /// Once this is cancelled, a stalled body is aborted.
     pub(crate) stopping: CancellationToken,
-    /// How long it may bring nothing then.
+    /// How long a body may stall after `stopping` is cancelled.
     pub(crate) stopping_patience: Duration,
 }
 
-/// A body and what is known of it.
+/// A request body with its progress and rate accounting.
 pub(crate) struct BodyReader<B> {
     body: B,
     floor: RateFloor,
@@ -100,24 +101,24 @@ impl<B> BodyReader<B>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    /// `announced`: its `Content-Length`, where it has one.
+    /// `announced` is the `Content-Length`, if any.
     pub(crate) fn new(body: B, announced: Option<u64>, rules: BodyRules, clock: SharedClock) -> Self {
         let (floor, pressure) = (RateFloor::new(rules.rate), PressureFloor::new(rules.pressure));
         Self { body, floor, pressure, rules, clock, announced, received: 0, ended: false }
     }
 
-    /// Bytes that are still to come, where that is known.
+    /// Bytes remaining, if the length is known.
     pub(crate) fn remaining(&self) -> Option<u64> {
         self.announced.map(|a| a.saturating_sub(self.received))
     }
 
-    /// Whether it is known that nothing more comes.
+    /// Whether the body is known to be complete.
     pub(crate) fn is_finished(&self) -> bool {
         self.body.is_end_stream() && self.announced.is_none_or(|a| a == self.received)
     }
 
-    /// The next bytes, or `None` at the end of a whole body. `held` is the memory that is held against the client
-    /// meanwhile; it is told when the client lets it wait, and then set aside when others need it.
+    /// Returns the next bytes, or `None` at the end of a complete body. `held` is the buffer that this upload
+    /// occupies. It is marked idle while the client stalls, and spilled if other uploads need the memory.
     ///
     /// # Errors
     /// See [`BodyFault`].
@@ -129,7 +130,7 @@ where
             let ready = futures::poll!(self.body.frame());
             let frame = match ready {
                 Poll::Ready(ready) => {
-                    // It was last seen idle if it came while the buffer was being set aside.
+                    // The buffer is still marked idle if the data arrived during a spill.
                     let is_slow = self.pressure.is_used_up();
                     let kept = held.as_deref_mut().map_or(Ok(()), |held| held.active(is_slow));
                     kept.map_err(|_| self.lost(BufferLoss::Evicted))?;
@@ -147,7 +148,7 @@ where
                 None => self.ended = true,
                 Some(Err(_)) => return Err(self.incomplete()),
                 Some(Ok(frame)) => {
-                    // Trailers say nothing that is kept.
+                    // Trailers are ignored.
                     let Ok(data) = frame.into_data() else { continue };
                     self.received += data.len() as u64;
                     if self.received > FILE_BYTES_MAX {
@@ -162,7 +163,7 @@ where
         self.end()
     }
 
-    /// Waits for the client. `None`: nothing came, and its credit is not used up.
+    /// Waits for the client. Returns `None` if nothing arrived but the body is still within its rate limit.
     async fn wait(&mut self, mut held: Option<&mut ChunkBuffer>) -> Result<Option<NextFrame<B>>, BodyFault> {
         let started = self.clock.monotonic();
         let patience = self.floor.patience();
@@ -194,14 +195,14 @@ where
         };
         let mut waited = self.clock.monotonic().saturating_sub(started);
         if !in_time {
-            // The timer's word counts, whatever the clock says.
+            // Trust the timeout, even if the injected clock disagrees.
             waited = waited.max(patience);
         }
         let is_slow = self.pressure.note(bytes, waited);
         if let Some(held) = held {
             let kept = match told {
                 Some(News::Evicted) => Err(BufferLoss::Evicted),
-                // The time that it takes is ours, not the client's.
+                // Time spent spilling does not count against the client.
                 Some(News::SetAside) => held.set_aside().await,
                 None => held.active(is_slow).map_err(|_| BufferLoss::Evicted),
             };
@@ -211,7 +212,7 @@ where
         Ok(came)
     }
 
-    /// How the client is told of it.
+    /// Converts the loss of a buffer into the client's error.
     pub(crate) fn lost(&self, loss: BufferLoss) -> BodyFault {
         match loss {
             BufferLoss::Evicted => BodyFault::TooSlow(self.rules.rate.bytes_per_s_min),
@@ -242,7 +243,7 @@ pub(crate) mod tests {
 
     type Step = Result<Frame<Bytes>, &'static str>;
 
-    /// A body of (pause, step).
+    /// Builds a body from (pause, step) pairs.
     pub(crate) fn scripted(
         steps: Vec<(Duration, Step)>,
         clock: Arc<ManualClock>,

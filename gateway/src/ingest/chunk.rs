@@ -1,4 +1,5 @@
-//! Bodies cut into chunks: each in one buffer that grows with what arrives and is paid for in upload memory.
+//! Splits bodies into chunks. Each chunk has one buffer, which grows as data arrives and is charged to the
+//! upload budget.
 
 use std::sync::Arc;
 
@@ -15,29 +16,31 @@ use crate::memory::buffer::ChunkBuffer;
 use crate::memory::gauge::Held;
 use crate::memory::uploads::{Lease, Share, UploadMemory};
 
-/// So many bytes are looked through at once for the end of a chunk: that takes some 50 µs, and others wait for the thread.
+/// Bytes scanned for a chunk boundary before yielding the thread. This takes about 50 µs.
 const LOOKED_THROUGH_AT_ONCE: usize = 64 << 10;
 
-/// A chunk in memory and the memory it is paid with, sealed.
+/// A complete chunk in memory, with its memory reservation.
 pub(crate) struct FullChunk {
-    /// Its bytes: as they came, until it is stored.
+    /// The chunk's bytes, as received until they are encoded for storage.
     pub(crate) data: Bytes,
-    /// How they are coded now.
+    /// The current encoding of `data`.
     pub(crate) codec: Codec,
-    /// What they are to be sealed with before they leave the gateway: whoever asked the filer has noted it.
+    /// The encryption that the filer requires before the data leaves the gateway. Set by the code that
+    /// queried the filer.
     pub(crate) seal_with: Option<Box<SealWith>>,
-    /// What opens them, where they are sealed.
+    /// The key that decrypts `data`, if it is encrypted.
     pub(crate) key: Option<ContentKey>,
-    /// It is as long as it may be: others may come behind it.
+    /// Whether the chunk ended at a boundary or the size limit, so that more chunks may follow.
     pub(crate) is_cut: bool,
-    /// Given back when the chunk is stored and referred to. None: it came in one frame, in the connection's buffer.
+    /// Released once the chunk is stored and referenced. `None` if it arrived as one frame in the
+    /// connection's buffer.
     share: Option<Share>,
-    /// Counts what no share pays for.
+    /// Accounts for memory that `share` does not cover.
     _counted: Option<Held>,
 }
 
 impl FullChunk {
-    /// Bytes as they came.
+    /// Wraps unencoded bytes.
     pub(crate) fn new(data: Bytes, share: Option<Share>, counted: Option<Held>) -> Self {
         Self {
             data,
@@ -50,38 +53,38 @@ impl FullChunk {
         }
     }
 
-    /// Keeps its memory from being given back, also after it was dropped: for threads that work on its bytes.
+    /// Keeps the memory charged even after the chunk is dropped. For threads that work on its bytes.
     pub(crate) fn lease(&self) -> Option<Arc<Lease>> {
         self.share.as_ref().map(Share::lease)
     }
 
-    /// Holds the same content in other bytes.
+    /// Replaces the data with another encoding of the same content.
     pub(crate) fn recode(&mut self, codec: Codec, data: Bytes) {
         (self.codec, self.data) = (codec, data);
     }
 }
 
-/// What came of the first bytes of a body.
+/// The result of reading the start of a body.
 pub(crate) enum Start {
-    /// All of it.
+    /// The whole body.
     Small(FullChunk),
-    /// More than a small body: the chunk goes on with [`Chunker::next`].
+    /// The body is too large to be a small one. Continue with [`Chunker::next`].
     Large,
 }
 
-/// Cuts one body.
+/// Splits one body into chunks.
 pub(crate) struct Chunker<B> {
     reader: BodyReader<B>,
     memory: UploadMemory,
-    /// Received, not yet in a chunk.
+    /// Bytes received but not yet copied into a chunk.
     carry: Bytes,
     carry_counted: Held,
     /// The chunk that is being filled.
     open: Option<ChunkBuffer>,
     chunk_bytes: usize,
-    /// Says where chunks end, where that is not when they are full.
+    /// Finds content-defined boundaries. With `None`, chunks have a fixed size.
     cutter: Option<Cutter>,
-    /// The open chunk is complete.
+    /// Whether the open chunk is complete.
     is_cut: bool,
 }
 
@@ -89,14 +92,14 @@ impl<B> Chunker<B>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    /// Chunks of `chunk_bytes`.
+    /// Creates a chunker for fixed chunks of `chunk_bytes`.
     pub(crate) fn new(reader: BodyReader<B>, memory: UploadMemory, chunk_bytes: usize) -> Self {
         let carry_counted = memory.count(0);
         let (carry, open, cutter) = (Bytes::new(), None, None);
         Self { reader, memory, carry, carry_counted, open, chunk_bytes, cutter, is_cut: false }
     }
 
-    /// Has chunks end where their content says so. To be called before more has come than a small body.
+    /// Switches to content-defined chunking. Must be called before more than a small body has been read.
     pub(crate) fn cut_by(&mut self, cutter: Cutter) {
         self.cutter = Some(cutter);
     }
@@ -126,7 +129,8 @@ where
         }
     }
 
-    /// The next chunk: full, or as long as its content has it, but for the last one. `None` at the end.
+    /// Returns the next chunk, or `None` at the end. Every chunk but the last is full or ends at a
+    /// content-defined boundary.
     ///
     /// # Errors
     /// See [`BodyFault`].
@@ -147,7 +151,8 @@ where
         }
     }
 
-    /// How many of the bytes that have come go into the open chunk now. Notes whether it is complete then.
+    /// Returns how many of the carried bytes go into the open chunk now, and records whether they complete
+    /// it.
     fn look_through(&mut self) -> usize {
         let have = self.have();
         let (bytes, is_cut) = match &mut self.cutter {
@@ -163,17 +168,17 @@ where
         bytes
     }
 
-    /// Bytes that are to come, where the client has said how many.
+    /// Bytes remaining, if the client declared a length.
     pub(crate) fn announced(&self) -> Option<u64> {
         self.reader.remaining()
     }
 
-    /// Has the first chunk begin with what is in a buffer, which is less than a chunk.
+    /// Starts the first chunk with the contents of `buffer`, which must be shorter than a chunk.
     pub(crate) fn begin_with(&mut self, buffer: ChunkBuffer) {
         self.open = Some(buffer);
     }
 
-    /// What had come of a chunk when its body broke off, where it is still there.
+    /// Returns the partial chunk of an interrupted body, if its data is still available.
     pub(crate) async fn rest(&mut self) -> Option<FullChunk> {
         match self.open {
             Some(_) => self.finish().await.ok(),
@@ -185,7 +190,7 @@ where
         self.open.as_ref().map_or(0, ChunkBuffer::len)
     }
 
-    /// Reads into `carry`. False at the end of the body.
+    /// Reads into `carry`. Returns false at the end of the body.
     async fn refill(&mut self) -> Result<bool, BodyFault> {
         match self.reader.next(self.open.as_mut()).await? {
             None => Ok(false),
@@ -201,7 +206,7 @@ where
         self.carry = bytes;
     }
 
-    /// Moves the first `bytes` of `carry` into the open chunk, which has room for them.
+    /// Moves the first `bytes` of `carry` into the open chunk. They must fit.
     async fn take_carry(&mut self, bytes: usize) -> Result<(), BodyFault> {
         let mut part = self.carry.split_to(bytes);
         let behind = self.carry.len();
@@ -219,7 +224,7 @@ where
         Ok(FullChunk::new(share.bytes(data), Some(share), None))
     }
 
-    /// Gives back the memory of a chunk that nobody wants any more. Nobody listens for others' need of it from now on.
+    /// Releases the open chunk when it is no longer needed, since nothing would poll it for spill requests.
     pub(crate) fn forget_open(&mut self) {
         self.open = None;
         self.carry_on(Bytes::new());

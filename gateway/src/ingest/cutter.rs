@@ -1,9 +1,10 @@
-//! Where files are cut whose chunks end as their content says: FastCDC, by a table that follows from a secret (docs/design/large-files.md).
+//! Content-defined chunking: FastCDC with a table derived from a secret (docs/design/large-files.md).
 //!
-//! A hash rolls over the last 64 bytes, and a chunk ends where it is small. It has to be smaller in front of [`CUT_BYTES_USUAL`] than behind, so that most chunks
-//! have about as many bytes. Nothing counts but the bytes and where the chunk began: however they arrive, they are cut alike.
+//! A hash rolls over the last 64 bytes, and a chunk ends where the hash is below a threshold. The threshold
+//! is lower before [`CUT_BYTES_USUAL`] than after it, so most chunks are close to that size. Boundaries
+//! depend only on the data and the chunk's start, not on how the bytes arrive.
 //!
-//! What is cut so once must be cut so for ever: with other boundaries nothing would be the same as what is stored already.
+//! The boundaries must never change, or new files would no longer deduplicate against stored ones.
 
 use std::sync::Arc;
 
@@ -15,18 +16,20 @@ use ring::hmac;
 use crate::app::App;
 use crate::limits::{CUT_BYTES_USUAL, CUT_FILE_BYTES_MAX};
 
-/// Bytes that the hash still knows of: each is shifted out by the 64 behind it.
+/// Window of the rolling hash. A byte is shifted out after 64 further bytes.
 const WINDOW: usize = 64;
 
-/// Up to which length of a chunk it ends only where the hash is below which number: never, at one byte in 2^23, and at one in 2^19.
+/// Pairs of chunk length and the hash threshold that applies up to it. The chance of a boundary per byte is
+/// 0, 2^-23 and 2^-19.
 const ZONES: [(usize, u64); 3] =
     [(CUT_BYTES_MIN - 1, 0), (CUT_BYTES_USUAL - 1, 1 << (64 - 23)), (CHUNK_BYTES_MAX, 1 << (64 - 19))];
 
-/// What each byte adds to the hash. Who does not have it can't tell where a content that he knows is cut.
+/// The value that each byte adds to the hash. Without this table, the boundaries of known data cannot be
+/// predicted.
 pub(crate) struct Boundaries([u64; 256]);
 
 impl Boundaries {
-    /// Those that follow from a secret.
+    /// Derives the table from a secret.
     pub(crate) fn new(secret: &[u8; 32]) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         let mut table = [0; 256];
@@ -44,11 +47,11 @@ impl Boundaries {
     }
 }
 
-/// Cuts one file.
+/// Finds the chunk boundaries of one file.
 pub(crate) struct Cutter {
     boundaries: Arc<Boundaries>,
     hash: u64,
-    /// Bytes of the file in front of the chunk in work.
+    /// File offset of the current chunk.
     before: u64,
 }
 
@@ -57,11 +60,12 @@ impl Cutter {
         Self { boundaries, hash: 0, before: 0 }
     }
 
-    /// How many of the next bytes belong to a chunk that has `have` already, and whether it ends with them.
+    /// Returns how many of `bytes` belong to a chunk that already has `have` bytes, and whether they complete
+    /// it.
     pub(crate) fn take(&mut self, have: usize, bytes: &[u8]) -> (usize, bool) {
         let (taken, is_end) = match self.before < CUT_FILE_BYTES_MAX {
             true => self.find(have, bytes),
-            // A file has only so many chunks.
+            // Fall back to fixed chunks, to stay within the limit on chunks per file.
             false => {
                 let room = CHUNK_BYTES_MAX.saturating_sub(have);
                 (room.min(bytes.len()), room <= bytes.len())
@@ -74,7 +78,7 @@ impl Cutter {
     }
 
     fn find(&mut self, have: usize, bytes: &[u8]) -> (usize, bool) {
-        // Where no chunk ends yet only the last bytes matter.
+        // Skip to the last window before the minimum chunk size.
         let mut taken = (CUT_BYTES_MIN - WINDOW).saturating_sub(have).min(bytes.len());
         let (boundaries, mut hash) = (&self.boundaries, self.hash);
         for (end, below) in ZONES {
@@ -95,10 +99,11 @@ impl Cutter {
     }
 }
 
-/// What cuts a file at a place where contents are sealed so. Where a tenant shares no copies with others, nobody else's files are cut as its own are.
+/// Returns the chunker for a destination with this encryption. Under `tenant` encryption, the boundaries
+/// derive from the tenant's own secret.
 ///
 /// # Errors
-/// `key_unavailable` where they are to be sealed, and the gateway has no master key.
+/// Returns `key_unavailable` if that secret cannot be unwrapped.
 pub(crate) async fn cutter(app: &App, seal: Option<&SealWith>) -> Result<Cutter, Failure> {
     let boundaries = match seal.filter(|seal| seal.encryption == Encryption::Tenant) {
         Some(seal) => Arc::new(Boundaries::new(&app.secrets.open(&seal.key).await?.of_boundaries())),
@@ -117,7 +122,7 @@ pub(crate) mod tests {
         Cutter::new(Arc::new(Boundaries::new(&[secret; 32])))
     }
 
-    /// Bytes that any program can make again: the upper half of a linear congruential generator.
+    /// Reproducible bytes: the upper half of a linear congruential generator's state.
     fn noise(mut state: u64, len: usize) -> Vec<u8> {
         let mut next = || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -126,7 +131,7 @@ pub(crate) mod tests {
         (0..len.div_ceil(4)).flat_map(|_| next().to_le_bytes()).take(len).collect()
     }
 
-    /// The lengths of the chunks when the bytes come in parts, and of what is left.
+    /// Feeds the bytes in parts, and returns the lengths of the chunks and of the remainder.
     fn lengths(mut cutter: Cutter, parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<usize> {
         let mut lengths = vec![0];
         for part in parts {
@@ -145,7 +150,7 @@ pub(crate) mod tests {
         lengths
     }
 
-    /// Where the chunks end.
+    /// Converts chunk lengths to end offsets.
     fn ends(lengths: &[usize]) -> Vec<usize> {
         lengths
             .iter()
@@ -156,7 +161,8 @@ pub(crate) mod tests {
             .collect()
     }
 
-    /// Whoever changes this has every tenant store its files anew. Another program came to the same by the text above.
+    /// Changing these boundaries breaks deduplication against all stored files. An independent implementation
+    /// of the module's description gives the same values.
     #[test]
     fn golden_boundaries() {
         let bytes = noise(1, 24 << 20);
@@ -213,7 +219,7 @@ pub(crate) mod tests {
                 false => before.contains(end),
             };
             let new = after.iter().filter(|end| !as_before(end)).count();
-            // The chunk with the byte ends where it did, or cuts the next ones otherwise, too.
+            // The chunk with the inserted byte keeps its boundary, or shifts the next few as well.
             assert!(new <= 3, "a byte at {at}: {new} other boundaries");
             more += new;
         }

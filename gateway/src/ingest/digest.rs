@@ -1,4 +1,4 @@
-//! What a client announces of a body's bytes, checked beside the receiving.
+//! Verifies a client's digest of a body while the body is being received.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -9,17 +9,17 @@ use tokio::task::JoinHandle;
 
 use super::finish::check_digest;
 
-/// A digest that was announced, or is wanted.
+/// A digest to verify or to compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Digest {
     Sha256([u8; 32]),
-    /// Only clients of tus announce it.
+    /// Used only by tus clients.
     Sha1([u8; 20]),
-    /// The client wants to be told the content hash that the bytes have in chunks of 8 MiB.
+    /// The client wants the content hash that the body would have with 8 MiB chunks.
     Wanted,
 }
 
-/// One that is being made.
+/// A digest being computed.
 enum Hasher {
     Sha256(Sha256),
     Sha1(ring::digest::Context),
@@ -46,22 +46,22 @@ impl Hasher {
     }
 }
 
-/// A digest of all chunks in their order, one blocking job behind the receiving.
+/// Hashes all chunks in order on the blocking pool, one chunk behind the receiver.
 pub(crate) struct WholeDigest {
     announced: Digest,
     job: Option<JoinHandle<Hasher>>,
 }
 
 impl WholeDigest {
-    /// Of the kind that was announced.
+    /// Starts a digest with the algorithm of `announced`.
     pub(crate) fn new(announced: Digest) -> Self {
         Self { announced, job: None }
     }
 
-    /// The next bytes.
+    /// Adds the next bytes.
     ///
     /// # Errors
-    /// `internal` where the job before did not end.
+    /// Returns `internal` if the previous hashing job failed.
     pub(crate) async fn update(&mut self, data: Bytes) -> Result<(), Failure> {
         let mut hasher = self.settled().await?;
         self.job = Some(tokio::task::spawn_blocking(move || {
@@ -80,10 +80,10 @@ impl WholeDigest {
         }
     }
 
-    /// Compares what arrived with what was announced, and tells what is wanted.
+    /// Compares the digest with the announced one. For `Wanted`, returns the computed hash.
     ///
     /// # Errors
-    /// `digest_mismatch`.
+    /// Returns `digest_mismatch` if they differ.
     pub(crate) async fn check(mut self) -> Result<Option<ContentHash>, Failure> {
         let is_right = match (self.announced, self.settled().await?) {
             (Digest::Sha256(announced), Hasher::Sha256(hasher)) => {

@@ -1,4 +1,5 @@
-//! Files of one chunk, or of none: in one inner call where the filer takes the bytes, else begun, stored and committed in at most three.
+//! Writes empty and single-chunk files: in one internal call if the filer stages the bytes, otherwise in at
+//! most three (begin, append, commit).
 
 use std::sync::Arc;
 
@@ -17,17 +18,17 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::encryption::sealed::sealed_bytes;
 
-/// A number for a request. Whatever it sends so that its file appears, it sends under this one.
+/// Returns a session and sequence number for a request. Every attempt to publish its file uses this ticket.
 async fn new_ticket(app: &App) -> Result<Ticket, Failure> {
     Ok(app.deps.filer.session().await?.ticket())
 }
 
-/// Whether a refusal says that nothing was done, and that the same may be tried in another way.
+/// Whether the error means that nothing was done and the write may be retried.
 fn may_go_on(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::CopyGone | ErrorCode::SessionExpired | ErrorCode::SequencePassed)
 }
 
-/// The number under which a request goes on after such a refusal: the same one, unless nothing can take effect under it any more.
+/// Returns the ticket for a retry after such an error: the same one, unless it can no longer take effect.
 async fn ticket_after(app: &App, ticket: Ticket, refused: &Failure) -> Result<Ticket, Failure> {
     match refused.code {
         ErrorCode::SessionExpired => new_ticket(app).await,
@@ -36,14 +37,15 @@ async fn ticket_after(app: &App, ticket: Ticket, refused: &Failure) -> Result<Ti
     }
 }
 
-/// A body that came as a whole before anything was asked. A small one goes with its put; of others `Begin` knows the hash, and finishes
-/// it where the tenant owns the content in the clear.
+/// Writes a body that was fully received before any filer call. A small one is staged with the commit. For
+/// others, `Begin` gets the hash, and finishes the write if the tenant already has an unencrypted copy.
 ///
-/// What goes with its put leaves nothing in a volume, so that may end with whoever waits for it, and costs no task. All else has one of its own, which keeps
-/// the `place` until it is done: what is in a volume is to be named to the filer also when the client goes away.
+/// A staged write leaves nothing in a volume, so it runs without a task and may be cancelled with the
+/// request. Other writes run in their own task, which holds the permit `place` until it ends. An appended
+/// needle must be reported to the filer even if the client disconnects.
 ///
 /// # Errors
-/// What the filer or the volumes say, or `digest_mismatch`.
+/// Returns `digest_mismatch`, or any error from the filer or the volume servers.
 pub(crate) async fn put_known(
     app: &Arc<App>,
     caller: Authenticated,
@@ -59,14 +61,14 @@ pub(crate) async fn put_known(
         tried => tried,
     };
     let shared = Arc::clone(app);
-    // Boxed: a put that is done by now never had the room for it.
+    // Boxed, so that writes that have already finished do not pay for this future's size.
     let work = Box::pin(async move {
         let _place = place;
         match put_chunk(&shared, &caller, &ask, chunk, &mut full, tried).await {
             Err(refused) if refused.code == ErrorCode::IsLink => {
                 let (there, caller) = behind(&shared, &caller, &ask.path, refused).await?;
                 let ask = PutAsk { behind: Some(there), ..ask };
-                // There it may be kept in another way.
+                // The link's destination may have a different encryption policy.
                 full.seal_with = None;
                 let tried = try_staged(&shared, &caller, &ask, chunk, &mut full).await?;
                 put_chunk(&shared, &caller, &ask, chunk, &mut full, tried).await
@@ -77,15 +79,15 @@ pub(crate) async fn put_known(
     apart(app, work).await?
 }
 
-/// The number of a put, and what the filer said to it where its bytes came with it.
+/// A write's ticket, and the filer's reply if staging was attempted.
 type Tried = (Ticket, Option<Result<Put, Failure>>);
 
-/// Whether nothing is left to be tried after an answer.
+/// Whether this result leaves nothing to retry.
 fn is_final(put: &Result<Put, Failure>) -> bool {
     !matches!(put, Err(refused) if may_go_on(refused) || refused.code == ErrorCode::IsLink)
 }
 
-/// Puts a chunk together with its bytes, if the filer takes so many.
+/// Tries a staged write if the chunk is within the filer's staging limit.
 async fn try_staged(
     app: &App,
     caller: &Authenticated,
@@ -94,7 +96,7 @@ async fn try_staged(
     full: &mut FullChunk,
 ) -> Result<Tried, Failure> {
     let ticket = new_ticket(app).await?;
-    // With the first session the filer says how much it takes. Where something may have to be encrypted it is asked before.
+    // The first session reports the limit. If encryption may be required, `Begin` must be called first.
     let may_come = chunk.size > 0 && chunk.size <= app.deps.filer.stage_bytes_max();
     let said = match may_come {
         true => Some(stage(app, caller, ask, chunk, full, &ticket).await),
@@ -103,7 +105,7 @@ async fn try_staged(
     Ok((ticket, said))
 }
 
-/// Goes on with a put where [`try_staged`] has left it.
+/// Continues a write after [`try_staged`].
 async fn put_chunk(
     app: &App,
     caller: &Authenticated,
@@ -119,7 +121,7 @@ async fn put_chunk(
         None => {}
     }
     match begin_known(app, caller, ask, (chunk, may_stage), full, ticket.clone()).await {
-        // Its session, or its number, was over before anything was done.
+        // The session or sequence number expired before anything was done.
         Err(refused) if may_go_on(&refused) && refused.code != ErrorCode::CopyGone => {
             let ticket = ticket_after(app, ticket, &refused).await?;
             begin_known(app, caller, ask, (chunk, may_stage), full, ticket).await
@@ -128,7 +130,7 @@ async fn put_chunk(
     }
 }
 
-/// Puts a small file together with its bytes, by one call.
+/// Commits a small file together with its bytes, in one call.
 async fn stage(
     app: &App,
     caller: &Authenticated,
@@ -149,13 +151,14 @@ async fn stage(
     Ok(put)
 }
 
-/// The most bytes that a chunk has when it is coded.
+/// Upper bound on a chunk's encoded size.
 fn longest(chunk: &Chunk, full: &FullChunk) -> usize {
     let bytes = chunk.size as usize;
     if full.seal_with.is_some() { sealed_bytes(bytes) } else { bytes }
 }
 
-/// `may_stage`: the bytes may still come with the put, if the filer takes them.
+/// Calls `Begin` with the hash and finishes the write. With `may_stage`, the bytes may still be staged if the
+/// filer allows it.
 async fn begin_known(
     app: &App,
     caller: &Authenticated,
@@ -181,7 +184,8 @@ async fn begin_known(
             Ok(put)
         }
         Begun::Proceed { seal, opener: Some(opener), .. } => {
-            // The tenant has it already. But what does not open is not there: the client may give up the last copy that anybody can read.
+            // The tenant already has this content. Verify that it can be decrypted, because the client may
+            // delete its last readable copy.
             app.secrets.open(&opener).await?;
             app.meters.own_chunks.increment(1);
             full.seal_with = seal.map(Box::new);
@@ -193,7 +197,7 @@ async fn begin_known(
         }
         Begun::Proceed { seal, stage_bytes_max, .. } => {
             full.seal_with = seal.map(Box::new);
-            // What is sealed is longer than what came.
+            // Encryption makes the data longer.
             if may_stage && longest(&chunk, full) <= stage_bytes_max as usize {
                 match stage(app, caller, ask, chunk, full, &ticket).await {
                     Err(refused) if may_go_on(&refused) => {
@@ -207,11 +211,11 @@ async fn begin_known(
     }
 }
 
-/// Stores one chunk, where that was not done yet, and makes the file of it visible. A copy that is gone, or a session that has ended,
-/// costs another round: the bytes are still here.
+/// Appends a chunk unless it is already `stored`, and publishes the file. Retries if the copy is gone or the
+/// session has expired, since the bytes are still in memory.
 ///
 /// # Errors
-/// What the last round said.
+/// Returns the error of the last attempt.
 pub(crate) async fn commit(
     app: &App,
     caller: &Authenticated,
@@ -236,16 +240,17 @@ pub(crate) async fn commit(
         };
         let Some(pause) = REPEATS.pause(attempt, app.deps.random.as_ref()) else { return Err(refused) };
         tokio::time::sleep(pause).await;
-        // A copy is committed in the session that it was appended in, and this one still is.
+        // A copy must be committed in the session in which it was appended. Only this error leaves the
+        // session valid and the copy usable.
         stored = (refused.code == ErrorCode::SequencePassed).then_some(reference);
         ticket = ticket_after(app, ticket, &refused).await?;
     }
 }
 
-/// Compares what arrived with what was announced.
+/// Compares the received SHA-256 with the announced one.
 ///
 /// # Errors
-/// `digest_mismatch`.
+/// Returns `digest_mismatch` if they differ.
 pub(crate) fn check_digest(announced: Option<[u8; 32]>, found: [u8; 32]) -> Result<(), Failure> {
     match announced {
         Some(announced) if announced != found => Err(Failure::new(

@@ -1,6 +1,6 @@
-//! Files larger than a small body: permission first, then chunks as they arrive, several in flight, references in
-//! the order of the file, one commit at the end. Whatever breaks off, nothing becomes visible, and what was
-//! referenced already is given up.
+//! Writes files larger than a small body. Access is checked first. Chunks are then stored concurrently as
+//! they arrive and referenced in file order, and one commit publishes the file. After a failure nothing
+//! becomes visible, and existing references are released.
 
 use std::sync::Arc;
 
@@ -29,43 +29,44 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::limits::UPLOAD_CHUNKS_IN_FLIGHT;
 
-/// A received chunk and its place among those in flight.
+/// A received chunk with its in-flight permit.
 pub(crate) struct Arrived {
     pub(crate) chunk: FullChunk,
     _place: OwnedSemaphorePermit,
 }
 
-/// A chunk that is in a volume, or owned already. Its bytes stay until its reference is committed: until then the
-/// copy that it relies on may go.
+/// A chunk that was appended to a volume or that the tenant already owns. Its bytes are kept until the
+/// reference is committed, because the copy may disappear before then.
 pub(crate) struct Stored {
     pub(crate) reference: ChunkRef,
     pub(crate) arrived: Arrived,
 }
 
-/// What the storing half has when the body is over.
+/// The result of storing a whole body.
 pub(crate) struct Outcome {
     root: RootBuilder,
     /// The only chunk of a body that needs no manifest.
     pub(crate) single: Option<Stored>,
     first: Option<Chunk>,
-    /// Chunks that the manifest holds.
+    /// Number of chunks in the manifest.
     pub(crate) referenced: u32,
-    /// Bytes that were stored for these.
+    /// Bytes newly stored for those chunks.
     pub(crate) stored_bytes: u64,
-    /// What [`Digest::Wanted`] gave.
+    /// The result of [`Digest::Wanted`].
     sent: Option<ContentHash>,
 }
 
 impl Outcome {
-    /// The content of the file that has these chunks, and its hash. `manifest`: that which holds them.
+    /// Returns the hash and content of the file made of these chunks. `manifest` is the manifest that holds
+    /// them.
     ///
     /// # Errors
-    /// `internal` for what no file is.
+    /// Returns `internal` if the chunks do not form a valid file.
     pub(crate) fn content(&mut self, manifest: ManifestId) -> Result<(ContentHash, Content), Failure> {
         let only = match (&self.single, self.referenced, self.first) {
             (Some(single), ..) => Some(single.reference),
-            // Nobody had announced that the first full chunk would be the only one. The manifest, given up after this,
-            // holds its reference until the file has one of its own.
+            // The first chunk was full and not known to be the only one. The manifest holds its reference
+            // until the file has its own, and is abandoned afterwards.
             (None, 1, Some(chunk)) => Some(ChunkRef { chunk, new_copy: None }),
             _ => None,
         };
@@ -83,43 +84,44 @@ impl Outcome {
     }
 }
 
-/// Chunks on their way into volumes, in the order of the file.
+/// Chunks being stored, in file order.
 type Storing<'s> = FuturesOrdered<BoxFuture<'s, Result<Stored, Failure>>>;
 
-/// References on their way into the manifest. Gives the bytes that were stored for them.
+/// The command in flight that adds references. Yields the bytes newly stored for them.
 type Adding<'s> = Option<BoxFuture<'s, Result<u64, Failure>>>;
 
-/// One body on its way into volumes.
+/// Receives one body and stores its chunks.
 pub(crate) struct Gathering {
     pub(crate) app: Arc<App>,
     pub(crate) caller: Authenticated,
     pub(crate) session: Arc<Session>,
-    /// Bytes that the client announced, if it did.
+    /// The body's declared length, if any.
     pub(crate) announced: Option<u64>,
-    /// What is known of them before they come.
+    /// The digest to verify or compute.
     pub(crate) digest: Option<Digest>,
-    /// So many bytes in front are not the client's.
+    /// Number of leading bytes that did not come from the client's body.
     pub(crate) before: usize,
-    /// The most that are taken, with those.
+    /// Maximum total size, including `before`.
     pub(crate) most: u64,
-    /// Where their file is to stand, if that is known.
+    /// The destination path, if known.
     pub(crate) path: Option<String>,
-    /// Whether they are a file by themselves: then one of a single chunk takes the place of the one that is there.
+    /// Whether the body is a whole file. If so, a single chunk counts against the quota as replacing the
+    /// existing file.
     pub(crate) is_put: bool,
 }
 
-/// One upload.
+/// A PUT of a large file.
 pub(crate) struct LargeUpload {
     pub(crate) gathering: Gathering,
     pub(crate) ask: PutAsk,
 }
 
 impl Gathering {
-    /// Receives and stores the body. What does not fit one chunk is held by the manifest, which nothing has yet. To be run in a task of its
-    /// own: a client that goes away must not leave a half-done manifest behind.
+    /// Receives and stores the body. A body of several chunks goes into the unpublished `manifest`. Must run
+    /// in its own task, so that a client disconnect does not leave a partial manifest behind.
     ///
     /// # Errors
-    /// What the body, the volumes or the filer say. The manifest is given up then.
+    /// Returns any error from the body, the volume servers or the filer, after abandoning the manifest.
     pub(crate) async fn run<B>(
         &self,
         manifest: ManifestId,
@@ -132,7 +134,7 @@ impl Gathering {
         let failed = CancellationToken::new();
         let receive = async {
             let received = self.receive(chunker, sender, &failed).await;
-            // What the storing half still has to do, and giving up the manifest, may take long.
+            // Free the buffer now, because the remaining stores and the cleanup may take long.
             chunker.forget_open();
             received
         };
@@ -145,7 +147,7 @@ impl Gathering {
             if outcome.is_err() {
                 failed.cancel();
                 left.extend(waiting.drain(..).map(|stored| stored.reference));
-                // What is on its way to a volume arrives there, and the filer hears of what is on its way to it.
+                // Let appends and references in flight finish, so that the filer learns of every stored copy.
                 let stored = async {
                     while let Some(stored) = storing.next().await {
                         left.extend(stored.ok().map(|stored| stored.reference));
@@ -161,7 +163,7 @@ impl Gathering {
             }
             (outcome, listed, left)
         };
-        // Both are awaited even when one fails: a reference in flight has an answer before the manifest is given up.
+        // Await both even if one fails, so that no reference is in flight when the manifest is abandoned.
         let (received, (stored, listed, mut left)) = tokio::join!(receive, store);
         let referenced = stored.as_ref().map_or(1, |o| o.referenced);
         let failure = match (received, stored) {
@@ -212,7 +214,7 @@ impl Gathering {
             };
             let place = place.map_err(|_| internal("the upload is over"))?;
             if sender.send(Arrived { chunk, _place: place }).await.is_err() {
-                // The storing half has failed and says why.
+                // The storing side has failed and reports the error.
                 return Ok(None);
             }
         }
@@ -222,8 +224,8 @@ impl Gathering {
         }
     }
 
-    /// Takes chunks until there are no more. One command adds references at a time; what is stored meanwhile is
-    /// gathered for the next, never waited for: a chunk that waits holds memory.
+    /// Stores chunks until the body ends. One command adds references at a time. Chunks stored meanwhile form
+    /// the next batch, which never waits to fill up, because waiting chunks hold memory.
     async fn store<'s>(
         &'s self,
         manifest: ManifestId,
@@ -272,9 +274,9 @@ impl Gathering {
         Ok(Outcome { root, single: waiting.pop(), first, referenced, stored_bytes: *listed, sent: None })
     }
 
-    /// Whether what waits is to be referenced by a manifest now. A file of one chunk needs none; but a first chunk that
-    /// waited until a second is there would hold the memory that the second needs, and enough of them stopped each
-    /// other for ever. So one that others may come behind waits only where the client has announced that it is the only one.
+    /// Whether the waiting chunks should be added to a manifest now. A single-chunk file needs no manifest.
+    /// But a first chunk that waited for a second would hold the memory that the second needs, and enough
+    /// such uploads would deadlock. A chunk therefore waits only if it is known to be the only one.
     fn takes_manifest(&self, waiting: &[Stored], chunks: u64) -> bool {
         let Some(first) = waiting.first() else { return false };
         chunks > 1 || !self.is_alone(first.arrived.chunk.is_cut, &first.reference.chunk)
@@ -292,15 +294,15 @@ impl Gathering {
         let place = match is_first && self.is_alone(arrived.chunk.is_cut, &chunk) {
             false => Place::beside(path, chunk.size.into()),
             true if self.is_put => Place::whole(path, &chunk),
-            // Of what takes the place of a part of an upload only the filer knows how much that has.
+            // This may replace part of an upload, whose size only the filer knows.
             true => Place::beside(path, 0),
         };
         let reference = own_or_append_at(&self.app, &self.caller, (chunk, place), &mut arrived.chunk).await?;
         Ok(Stored { reference, arrived })
     }
 
-    /// Adds the references of a batch, and gives the bytes that were stored for them. Where a copy is gone, those that relied on one of the
-    /// tenant's are appended anew.
+    /// Adds references for a batch, and returns the bytes newly stored for it. If a copy is gone, appends the
+    /// deduplicated chunks again.
     async fn add(
         &self,
         manifest: ManifestId,
@@ -321,7 +323,7 @@ impl Gathering {
                         return Err(failure);
                     };
                     tokio::time::sleep(pause).await;
-                    // The first time only what was found; if that was not it, everything.
+                    // The first retry appends only the deduplicated chunks. Later retries append all.
                     for stored in batch.iter_mut().filter(|s| attempt > 1 || s.reference.new_copy.is_none()) {
                         let full = &mut stored.arrived.chunk;
                         stored.reference = append(&self.app, stored.reference.chunk, full).await?;
@@ -332,8 +334,8 @@ impl Gathering {
         }
     }
 
-    /// Tells the filer what was stored for an upload that comes to nothing: the list that it had already, with the bytes that were stored for that, and chunks
-    /// that are in none. It has those copies collected that it knows of, and no others.
+    /// Reports to the filer what a failed upload has stored: its manifest with the bytes stored for it, and
+    /// chunks in no manifest. Garbage collection removes only copies that the filer knows of.
     pub(crate) async fn discard(&self, listed: Option<(ManifestId, u64)>, mut chunks: Vec<ChunkRef>) {
         chunks.retain(|reference| reference.new_copy.is_some());
         if chunks.is_empty() && listed.is_none() {
@@ -343,13 +345,13 @@ impl Gathering {
         let discard = Discard { manifest, stored_bytes: stored_bytes.unwrap_or_default(), chunks };
         let discarded = self.app.deps.filer.discard(token(&self.caller), &self.session, discard).await;
         if let (Err(_), Some(manifest)) = (discarded, manifest) {
-            // Filers of the release before this one know only that.
+            // Fall back to the only command that filers of the previous release support.
             self.abandon(manifest).await;
         }
     }
 
-    /// Gives the manifest of an upload up that has no file, or whose file has no need of it: also where an earlier request under the same key had
-    /// done it, or another gateway was faster.
+    /// Abandons the manifest unless the published file uses it. A successful write may not, if an earlier
+    /// request with the same key or another gateway finished first.
     pub(crate) async fn give_up(&self, manifest: ManifestId, outcome: &Outcome, put: &Result<Put, Failure>) {
         if outcome.referenced == 0 {
             return;
@@ -364,19 +366,18 @@ impl Gathering {
         }
     }
 
-    /// Gives the manifest up.
     async fn abandon(&self, manifest: ManifestId) {
         let abandoned =
             self.app.deps.filer.abandon_manifest(token(&self.caller), &self.session, manifest).await;
         if let Err(failure) = abandoned {
-            // It expires by itself.
+            // The manifest will expire anyway.
             tracing::debug!(code = %failure.code, "an unpublished manifest could not be given up");
         }
     }
 }
 
 impl LargeUpload {
-    /// `announced`: bytes that the client announced, if it did.
+    /// `announced` is the body's declared length, if any.
     pub(crate) fn new(
         app: Arc<App>,
         caller: Authenticated,
@@ -390,11 +391,8 @@ impl LargeUpload {
         Self { gathering, ask }
     }
 
-    /// Receives and stores the body, then makes the file visible. To be run in a task of its own, as [`Gathering::run`]. Gives what
-    /// [`Digest::Wanted`] gave, too.
-    ///
-    /// # Errors
-    /// What the body, the volumes or the filer say.
+    /// Receives and stores the body, then publishes the file. Must run in its own task, like
+    /// [`Gathering::run`]. Also returns the result of [`Digest::Wanted`].
     pub(crate) async fn run<B>(self, chunker: &mut Chunker<B>) -> Result<(Put, Option<ContentHash>), Failure>
     where
         B: Body<Data = Bytes> + Unpin,
@@ -409,7 +407,7 @@ impl LargeUpload {
     async fn publish(&self, manifest: ManifestId, outcome: &mut Outcome) -> Result<Put, Failure> {
         let Gathering { app, caller, session, .. } = &self.gathering;
         if let Some(single) = outcome.single.take() {
-            // Stored already, so the tenant may be found to own it; the copy just appended is named in the command.
+            // The chunk is already stored or deduplicated. The commit names the new copy, if there is one.
             return self.publish_single(single).await;
         }
         let (hash, content) = outcome.content(manifest)?;
@@ -423,12 +421,13 @@ impl LargeUpload {
     }
 }
 
-/// How many of these `bytes` count as refused: those of a request that was at fault. Others come again, or may have been taken.
+/// Returns how many of `bytes` count as a rejected upload: all if the request was at fault, otherwise none,
+/// since it will be retried or may have succeeded.
 pub(crate) fn counted(refused: &Failure, bytes: u64) -> u64 {
     if refused.code.remedy() == Remedy::FixRequest { bytes } else { 0 }
 }
 
-/// Bytes that were stored for chunks, and not found among what the tenant had.
+/// Sums the bytes newly stored for these chunks, excluding deduplicated ones.
 fn stored_for(chunks: &[Stored]) -> u64 {
     let copies = chunks.iter().filter_map(|stored| stored.reference.new_copy);
     copies.map(|copy| u64::from(copy.stored_bytes)).sum()

@@ -1,4 +1,4 @@
-//! Bodies on their way in: received, cut into chunks, hashed, stored, and made visible in one commit.
+//! The write path: bodies are received, chunked, hashed, stored, and published in one commit.
 
 pub(crate) mod again;
 pub(crate) mod behind;
@@ -22,10 +22,11 @@ use crate::request::attributes::WrittenAttributes;
 use crate::request::conditions::{Conditions, Tags};
 use crate::request::idempotency::Fingerprint;
 
-/// Does something in a task of its own. When a client goes away, hyper drops what answers it, and what was begun must still come to its end.
+/// Runs `work` in its own task and waits for it. hyper drops a handler when its client disconnects, but work
+/// that has started must finish.
 ///
 /// # Errors
-/// `internal` where it broke off.
+/// Returns `internal` if the task panics or is cancelled.
 pub(crate) async fn apart<T: Send + 'static>(
     app: &App,
     work: impl Future<Output = T> + Send + 'static,
@@ -33,7 +34,7 @@ pub(crate) async fn apart<T: Send + 'static>(
     spawn_apart(app, work).await.map_err(|_| broke_off())
 }
 
-/// The same, without waiting for it.
+/// Like `apart`, without waiting for the result.
 pub(crate) fn spawn_apart<T: Send + 'static>(
     app: &App,
     work: impl Future<Output = T> + Send + 'static,
@@ -45,29 +46,29 @@ pub(crate) fn spawn_apart<T: Send + 'static>(
     }
 }
 
-/// What is told where such a task did not come to its end.
+/// The error for a task that panicked or was cancelled.
 pub(crate) fn broke_off() -> Failure {
     Failure::new(ErrorCode::Internal, "the upload broke off inside the gateway")
 }
 
-/// A PUT as its headers ask for it.
+/// The parameters of a PUT, parsed from its headers.
 #[derive(Clone)]
 pub(crate) struct PutAsk {
     pub(crate) path: String,
-    /// Where a link in `path` leads: the path in the tree that the caller is in by then.
+    /// If `path` contains a link, the resolved path in the destination's tree.
     pub(crate) behind: Option<String>,
-    /// As in [`crate::auth::Authenticated::tree`].
+    /// See [`crate::auth::Authenticated::tree`].
     pub(crate) tree: Option<TenantId>,
     pub(crate) condition: Condition,
     pub(crate) attributes: WrittenAttributes,
     pub(crate) idempotency_key: Option<String>,
-    /// SHA-256 of the whole body, where the client announced one.
+    /// SHA-256 of the whole body, if the client sent one.
     pub(crate) digest: Option<[u8; 32]>,
     pub(crate) ids: NewIds,
 }
 
 impl PutAsk {
-    /// The command that commits it.
+    /// Builds the command that commits the file.
     pub(crate) fn command(&self, content_hash: ContentHash) -> PutFile {
         let idempotency = self
             .idempotency_key
@@ -82,8 +83,8 @@ impl PutAsk {
         }
     }
 
-    /// What is asked for before the content is known. Under an `Idempotency-Key` the condition waits for the commit:
-    /// a retry must not fail on what its own first try has done.
+    /// Builds the request for `Begin`, before the content is known. With an `Idempotency-Key`, preconditions
+    /// are checked only at commit, so that a retry does not fail on the effect of its first attempt.
     pub(crate) fn opening(&self) -> PutFile {
         let condition = match self.idempotency_key {
             Some(_) => Condition::default(),
@@ -119,7 +120,7 @@ impl PutAsk {
     }
 }
 
-/// Adds what a writer says of a file to a fingerprint.
+/// Adds the content type and user metadata to a fingerprint.
 pub(crate) fn attributes_print(mut print: Fingerprint, attributes: &Attributes) -> Fingerprint {
     print = match &attributes.content_type {
         Some(kind) => print.with(b"typed").with(kind.as_bytes()),
@@ -131,7 +132,7 @@ pub(crate) fn attributes_print(mut print: Fingerprint, attributes: &Attributes) 
     print
 }
 
-/// Adds a condition to a fingerprint.
+/// Adds preconditions to a fingerprint.
 pub(crate) fn condition_print(mut print: Fingerprint, condition: &Condition) -> Fingerprint {
     print = print.with(&[u8::from(condition.if_match_any), u8::from(condition.if_none_match_any)]);
     for (name, hashes) in [(b"m", &condition.if_match), (b"n", &condition.if_none_match)] {
@@ -142,7 +143,7 @@ pub(crate) fn condition_print(mut print: Fingerprint, condition: &Condition) -> 
     print
 }
 
-/// The condition of a write as the filer takes it.
+/// Converts HTTP preconditions to the filer's form.
 pub(crate) fn write_condition(conditions: &Conditions) -> Condition {
     let listed = |tags: &Tags| match tags {
         Tags::Listed(hashes) => hashes.clone(),

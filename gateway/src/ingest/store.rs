@@ -1,4 +1,4 @@
-//! One chunk: its hash, and its way into a volume.
+//! Hashes a single chunk and stores it in a volume.
 
 use bytes::Bytes;
 use hay_client::filer::{ChunkRef, Coming};
@@ -13,7 +13,7 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::ingest::chunk::FullChunk;
 
-/// Above this many bytes hashing leaves the async thread: 64 KiB take some 40 µs, a hop to the pool about as much.
+/// Larger chunks are hashed on the blocking pool. Hashing 64 KiB takes about 40 µs, as does the handoff.
 const HASH_INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// SHA-256 of a chunk.
@@ -26,10 +26,10 @@ pub(crate) async fn hash_of(data: &Bytes) -> Result<ContentHash, Failure> {
     hashed.map_err(|_| Failure::new(ErrorCode::Internal, "hashing a chunk did not end"))
 }
 
-/// The chunk of these bytes.
+/// Describes `data` as a chunk.
 ///
 /// # Errors
-/// `internal` for more bytes than a chunk has: the caller has cut wrongly.
+/// Returns `internal` if it exceeds the chunk size, which is a bug in the caller.
 pub(crate) fn chunk_of(hash: ContentHash, data: &Bytes) -> Result<Chunk, Failure> {
     match u32::try_from(data.len()) {
         Ok(size) if data.len() <= CHUNK_BYTES_MAX => Ok(Chunk { hash, size }),
@@ -37,43 +37,45 @@ pub(crate) fn chunk_of(hash: ContentHash, data: &Bytes) -> Result<Chunk, Failure
     }
 }
 
-/// What is known of a chunk before it is stored.
+/// A chunk's destination and quota impact, for the filer's checks before it is stored.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'p> {
-    /// Where its file is to stand. Without one it is kept as in the most secret directory of the tree.
+    /// The destination path. Without one, the tree's strictest encryption policy applies.
     pub(crate) path: Option<&'p str>,
-    /// How it will count against the quota.
+    /// How the chunk will count against the quota.
     pub(crate) coming: Coming,
 }
 
 impl<'p> Place<'p> {
-    /// That of a chunk by which the tenant will have so many `bytes` more.
+    /// For a chunk that adds `bytes` to the tenant's usage.
     pub(crate) fn beside(path: Option<&'p str>, bytes: u64) -> Self {
         Self { path, coming: Coming { bytes, replaces: false } }
     }
 
-    /// That of a chunk which is all of a file.
+    /// For a chunk that is a whole file and replaces any existing one.
     pub(crate) fn whole(path: Option<&'p str>, chunk: &Chunk) -> Self {
         Self { path, coming: Coming { bytes: chunk.size.into(), replaces: true } }
     }
 }
 
-/// A reference to what the tenant owns already, else to a copy that is appended now.
+/// Returns a reference to the tenant's existing copy of the chunk, or else appends a new copy.
 ///
 /// # Errors
-/// What the last try said; `quota_exceeded` before anything is appended; `key_unavailable` where what is owned does not open.
+/// Returns `quota_exceeded` before anything is appended, `key_unavailable` if the existing copy cannot be
+/// decrypted, or the error of the last append attempt.
 pub(crate) async fn own_or_append_at(
     app: &App,
     caller: &Authenticated,
     (chunk, place): (Chunk, Place<'_>),
     full: &mut FullChunk,
 ) -> Result<ChunkRef, Failure> {
-    // Only the tenant's own rows are looked at: what others store shows in no answer and in no time.
+    // Only the tenant's own rows are consulted, so neither responses nor timing reveal what other tenants
+    // store.
     let found =
         app.deps.filer.find_own(token(caller), &[chunk.hash], (place.path, Some(place.coming))).await?;
     full.seal_with = found.seal.map(Box::new);
     if found.owned.first() == Some(&true) {
-        // The client may give up the last copy that anybody can read.
+        // Verify that the copy can be decrypted, because the client may delete its last readable one.
         for opener in &found.openers {
             app.secrets.open(opener).await?;
         }
@@ -83,10 +85,10 @@ pub(crate) async fn own_or_append_at(
     append(app, chunk, full).await
 }
 
-/// Appends the chunk, compressed where that helps and sealed where that is to be, to whichever volume takes it.
+/// Compresses and encrypts a chunk as needed, and appends it to a writable volume.
 ///
 /// # Errors
-/// What the last try said.
+/// Returns the error of the last attempt.
 pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut FullChunk) -> Result<ChunkRef, Failure> {
     code(app, &chunk, full).await?;
     let (codec, stored_bytes) = (full.codec, full.data.len() as u32);
@@ -105,10 +107,11 @@ pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut FullChunk) -> Res
     Ok(ChunkRef { chunk, new_copy: Some(copy) })
 }
 
-/// Has a command count on a chunk that is stored. Where the copy that it relies on is gone meanwhile, the bytes are still here.
+/// Runs `commit` with a reference to a stored chunk. If its copy has disappeared, appends the chunk again and
+/// retries.
 ///
 /// # Errors
-/// What the last try said.
+/// Returns the error of the last attempt.
 pub(crate) async fn relied_on<T, F>(
     app: &App,
     (mut reference, full): (ChunkRef, &mut FullChunk),
@@ -130,10 +133,10 @@ where
     }
 }
 
-/// Codes the bytes of a chunk as they are to be stored.
+/// Compresses and encrypts a chunk for storage.
 ///
 /// # Errors
-/// `key_unavailable` where they are to be sealed, and the gateway has no master key.
+/// Returns `key_unavailable` if encryption is required and the gateway has no master key.
 pub(crate) async fn code(app: &App, chunk: &Chunk, full: &mut FullChunk) -> Result<(), Failure> {
     app.coding.compress(full).await;
     app.coding.seal(&app.secrets, &chunk.hash, full).await

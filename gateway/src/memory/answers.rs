@@ -1,5 +1,6 @@
-//! Room for long answers that are made as a whole. The connection takes all of one at once, and the request has been answered then, although its
-//! client may read nothing of it: so the bytes are counted until they are written.
+//! Memory budget for large responses that are built in memory. The connection takes such a body at once,
+//! which ends the request even if the client reads nothing. The bytes therefore stay charged until they are
+//! written.
 
 use std::sync::Arc;
 
@@ -16,16 +17,16 @@ use crate::limits::{ANSWERS_BYTES_MAX, DOWNLOAD_PIECE_BYTES};
 use crate::portions::{Shared, Taken};
 use crate::reply::Reply;
 
-/// The room of a gateway.
+/// A gateway's budget for buffered responses.
 pub(crate) struct AnswerMemory {
-    /// In KiB.
+    /// One permit per KiB.
     all: Arc<Semaphore>,
-    /// What each caller has of it.
+    /// Each caller's share of the budget.
     portions: Shared,
     gauge: BufferGauge,
 }
 
-/// The room of one answer, until it is dropped.
+/// The reservation for one response, released on drop.
 pub(crate) struct AnswerRoom {
     _room: OwnedSemaphorePermit,
     _portion: Taken,
@@ -41,10 +42,12 @@ impl AnswerMemory {
 }
 
 impl App {
-    /// Room for an answer of so many bytes. `None`: it needs none, since it is short, or says what was done, which can't be refused any more.
+    /// Reserves memory for a response of `bytes`. Returns `None` if the response is short, or reports a
+    /// change that has already taken effect and so cannot be rejected.
     ///
     /// # Errors
-    /// `overloaded` where others, or this caller, leave too many answers where they are; and as [`App::places`].
+    /// Returns `overloaded` if too many responses are unread, in total or by this caller. See also
+    /// [`App::places`].
     pub(crate) async fn room_for_answer(
         &self,
         caller: &Authenticated,
@@ -65,10 +68,10 @@ impl App {
         }))
     }
 
-    /// Ties room to the bytes of an answer that are all here.
+    /// Attaches a reservation to the body of a fully buffered response.
     ///
     /// # Errors
-    /// As [`App::room_for_answer`].
+    /// See [`App::room_for_answer`].
     pub(crate) async fn count_answer(
         &self,
         caller: &Authenticated,
@@ -102,7 +105,7 @@ mod tests {
         let app = crate::faults::app_alone();
         let (idle, busy) = (caller(&app, "Bearer t").await, caller(&app, "Bearer other").await);
         let page = "x".repeat(3 << 20);
-        // As the connection takes an answer: all at once, and then nothing is left of the request.
+        // Take the whole body and drop the request, as a connection does.
         let answer = async |method: Method, caller: &Authenticated| -> Result<Bytes, Failure> {
             let mut reply = reply::json(StatusCode::OK, &page);
             app.count_answer(caller, &method, &mut reply).await?;

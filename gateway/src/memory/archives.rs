@@ -1,4 +1,4 @@
-//! Places for archives that are being sent, and for what those among them that are zip files have to remember until they end.
+//! Limits on concurrent archives and on the memory for zip indexes.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVES_MAX};
 
-/// The places of a gateway.
+/// A gateway's archive permits and index budget.
 pub(crate) struct ArchiveMemory {
     places: Arc<Semaphore>,
-    /// In KiB.
+    /// One permit per KiB.
     index: Arc<Semaphore>,
 }
 
-/// The place of one archive, until it is dropped.
+/// The permit and index memory of one archive, released on drop.
 pub(crate) struct ArchivePlace {
     _place: OwnedSemaphorePermit,
     index: Arc<Semaphore>,
@@ -30,10 +30,10 @@ impl Default for ArchiveMemory {
 }
 
 impl ArchiveMemory {
-    /// A place for an archive that has to remember nothing yet.
+    /// Takes a permit for an archive, with no index memory yet.
     ///
     /// # Errors
-    /// `overloaded` when all are taken.
+    /// Returns `overloaded` if none is free.
     pub(crate) fn place(&self) -> Result<ArchivePlace, Failure> {
         let place = Arc::clone(&self.places).try_acquire_owned();
         let full = |_| Failure::new(ErrorCode::Overloaded, "too many archives are being sent: try again");
@@ -42,10 +42,11 @@ impl ArchiveMemory {
 }
 
 impl ArchivePlace {
-    /// Sees to it that so many bytes may be remembered.
+    /// Grows the index reservation to `bytes`.
     ///
     /// # Errors
-    /// `too_large` where no gateway ever has room for them, `overloaded` while others have it.
+    /// Returns `too_large` if that exceeds the whole budget, and `overloaded` if other archives hold the
+    /// memory.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
         if bytes > ARCHIVE_INDEX_BYTES_MAX {
             let text = "too many files for a zip file, which has to list them at its end: take a tar file";

@@ -1,10 +1,10 @@
-//! Bytes of half-received chunks in files, while others need the memory.
+//! Spill files, which hold partial chunks while other uploads need the memory.
 //!
-//! The files have no names: they are unlinked as soon as they are open, so that none outlives its body, nor the process. What is in them is encrypted.
-//! What a body sent is checked as it comes back: the chunk's hash is only reckoned from the bytes then, and would make
-//! damage look like what the client meant.
+//! Files are unlinked as soon as they are open, so none outlives its body or the process. Their data is
+//! encrypted, and verified when it is read back. The chunk is hashed only after that, so corruption would
+//! otherwise be stored as the client's data.
 //!
-//! The directory must lie on a disk: on a tmpfs, what is set aside stays in memory, beyond all budgets.
+//! The directory must be on a disk. On a tmpfs, spilled data stays in memory, outside all budgets.
 
 mod closing;
 mod hidden;
@@ -22,24 +22,24 @@ use crate::limits::ASIDE_SPARE_BYTES;
 use closing::Closing;
 use hidden::{Hiding, Piece};
 
-/// So many bytes are encrypted and written at once: they take memory while they are.
+/// Bytes encrypted and written at once. Each piece needs a temporary buffer.
 const PIECE_BYTES: usize = 256 * KIB;
 
-/// Why bytes could not be set aside, or do not come back.
+/// Why data could not be spilled or read back.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AsideError {
-    /// What is left belongs to those who store.
+    /// The remaining disk space is reserved for stored data.
     #[error("the free-space reserve is near")]
     NearlyFull,
-    /// The disk.
+    /// A disk error.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It has other bytes than were written.
+    /// The data read back differs from what was written.
     #[error("the file has other bytes than were written")]
     Damaged,
 }
 
-/// The directory of the files.
+/// The spill directory.
 pub(crate) struct AsideRoom {
     disk: SharedDisk,
     dir: PathBuf,
@@ -50,11 +50,11 @@ pub(crate) struct AsideRoom {
 }
 
 impl AsideRoom {
-    /// Makes `dir` where it is missing and clears it of what a crash left: a file between its opening and its unlinking.
-    /// Whatever else lies there stays. Blocks.
+    /// Creates `dir` if necessary, and removes spill files left by a crash between opening and unlinking.
+    /// Other entries are kept. Blocks.
     ///
     /// # Errors
-    /// Those of the disk; and when `dir` is a symbolic link or another user's.
+    /// Fails on a disk error, or if `dir` is a symbolic link or belongs to another user.
     pub(crate) fn open(disk: SharedDisk, dir: PathBuf, reserve_bytes: u64) -> io::Result<Self> {
         disk.create_dir_all(&dir)?;
         check_own(&dir, rustix::process::geteuid().as_raw())?;
@@ -68,8 +68,7 @@ impl AsideRoom {
         Ok(Self { disk, dir, reserve_bytes, opened, closing, hiding })
     }
 
-    /// Writes `bytes` behind those that `file` has, in a new file where it has none. On an error `file` has what it had.
-    /// Blocks.
+    /// Appends `bytes` to `file`, creating it if it is `None`. After an error, `file` is unchanged. Blocks.
     ///
     /// # Errors
     /// See [`AsideError`].
@@ -96,7 +95,7 @@ impl AsideRoom {
             let name = format!("{NAME_START}{}", self.opened.fetch_add(1, Ordering::Relaxed));
             let path = self.dir.join(name);
             match self.disk.open(&path, OpenMode::CreateNew) {
-                // No file of ours, or it would have been removed at the start.
+                // Not one of our files, or it would have been removed at startup.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error),
                 Ok(file) => {
@@ -108,7 +107,7 @@ impl AsideRoom {
     }
 }
 
-/// Before the number in a file's name.
+/// Prefix of a spill file's name, which ends in a number.
 const NAME_START: &str = "aside-";
 
 fn is_aside_name(name: &Path) -> bool {
@@ -116,8 +115,8 @@ fn is_aside_name(name: &Path) -> bool {
     number.is_some_and(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))
 }
 
-/// Through a link files would be removed and written elsewhere, and the owner of a directory decides what its names
-/// stand for.
+/// Rejects a symbolic link, through which files would be removed and written elsewhere, and another user's
+/// directory, whose entries that user could replace.
 fn check_own(dir: &Path, us: u32) -> io::Result<()> {
     let found = std::fs::symlink_metadata(dir)?;
     if found.is_symlink() {
@@ -130,12 +129,12 @@ fn check_own(dir: &Path, us: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The first bytes of a chunk, in a file that is gone soon after this is.
+/// A spill file with the first bytes of a chunk. It is deleted soon after it is dropped.
 pub(crate) struct AsideFile {
-    /// None: only in [`Drop`], which must give it away and keep no part in it.
+    /// `None` only during [`Drop`], which must hand over the last reference.
     handle: Option<Arc<dyn DiskFile>>,
     bytes: usize,
-    /// As they were written, one behind the other.
+    /// The encrypted pieces, in file order.
     pieces: Vec<Piece>,
     hiding: Arc<Hiding>,
     closing: Arc<Closing>,
@@ -159,12 +158,12 @@ impl AsideFile {
         Ok(())
     }
 
-    /// How many bytes it has.
+    /// Size in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes
     }
 
-    /// Reads all of them into `into`, which has their length. Blocks.
+    /// Reads the whole file into `into`, which must have the same length. Blocks.
     ///
     /// # Errors
     /// See [`AsideError`].
@@ -183,7 +182,7 @@ impl AsideFile {
 }
 
 impl Drop for AsideFile {
-    /// Bodies break off on async threads.
+    /// Closes the file in the background, because bodies are dropped on async threads.
     fn drop(&mut self) {
         if let Some(handle) = self.handle.take() {
             self.closing.close(handle);

@@ -1,4 +1,5 @@
-//! A chunk that is being filled: its last bytes in memory, and those before them, where it was set aside, in a file.
+//! The buffer of a chunk being received. Its tail is in memory, and any spilled bytes before that are in a
+//! file.
 
 use bytes::Bytes;
 use hay_common::limits::{CHUNK_BYTES_MAX, KIB, MIB};
@@ -7,17 +8,18 @@ use super::aside::{AsideError, AsideFile};
 use super::uploads::{Evicted, News, NoGrowth, Share, UploadMemory};
 use crate::limits::{ASIDE_TAIL_BYTES, SMALL_BODY_BYTES_MAX};
 
-/// Sizes a buffer grows through, in bytes: a stalled client holds little, and a chunk is copied less than twice.
+/// Growth steps of a buffer, in bytes. A stalled client holds little memory, and a chunk is copied less than
+/// twice.
 const STEPS: [usize; 6] = [SMALL_BODY_BYTES_MAX, 256 * KIB, MIB, 2 * MIB, 4 * MIB, CHUNK_BYTES_MAX];
 
-/// Why a chunk can't be gone on with.
+/// Why a chunk cannot be completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BufferLoss {
-    /// Its memory was taken away: its client is too slow.
+    /// The buffer was evicted because its client is too slow.
     Evicted,
-    /// There was no memory in time.
+    /// No memory became available in time.
     NoRoom,
-    /// What was set aside did not come back.
+    /// Spilled data could not be read back.
     AsideLost,
 }
 
@@ -30,7 +32,7 @@ impl From<NoGrowth> for BufferLoss {
     }
 }
 
-/// One chunk, growing.
+/// A growing chunk.
 pub(crate) struct ChunkBuffer {
     share: Share,
     before: Option<AsideFile>,
@@ -38,20 +40,19 @@ pub(crate) struct ChunkBuffer {
 }
 
 impl ChunkBuffer {
-    /// Empty.
     pub(crate) fn new(memory: &UploadMemory) -> Self {
         Self { share: memory.share(), before: None, tail: Vec::new() }
     }
 
-    /// Bytes of the chunk so far.
+    /// Bytes received so far, including spilled ones.
     pub(crate) fn len(&self) -> usize {
         self.before.as_ref().map_or(0, AsideFile::len) + self.tail.len()
     }
 
-    /// Waits until there is memory for so many bytes in all.
+    /// Waits for memory and grows the buffer to a capacity of `bytes`.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if no memory becomes available or the buffer is evicted.
     pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), BufferLoss> {
         if bytes > self.tail.capacity() {
             self.share.grow(bytes).await?;
@@ -60,10 +61,11 @@ impl ChunkBuffer {
         Ok(())
     }
 
-    /// Takes from `bytes` what fits below `limit`. `to_come`: bytes that are expected behind these, where that is known.
+    /// Moves data from `bytes` into the chunk, up to a chunk size of `limit`. `to_come` is the number of
+    /// bytes expected after `bytes`, if known.
     ///
     /// # Errors
-    /// When there is no memory for them.
+    /// Fails if no memory becomes available or the buffer is evicted.
     pub(crate) async fn take(
         &mut self,
         bytes: &mut Bytes,
@@ -75,13 +77,13 @@ impl ChunkBuffer {
         if wanted > self.tail.capacity() {
             let first = self.before.as_ref().map(|_| ASIDE_TAIL_BYTES);
             let step = first.into_iter().chain(STEPS).find(|s| *s >= wanted).unwrap_or(wanted);
-            // No more than the rest of the body ever needs, nor than the chunk may have.
+            // Never exceed the rest of the body or the chunk size.
             let rest = to_come.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
             let most = rest.min(limit.saturating_sub(self.len() - self.tail.len()));
             let size = step.min(most).max(wanted);
             self.share.grow(size).await?;
             let is_early = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;
-            // A client that sends a whole chunk needs no memory that is new.
+            // Reuse a spare full-size buffer if the client may send a whole chunk.
             match (is_early && most == CHUNK_BYTES_MAX).then(|| self.share.whole()).flatten() {
                 Some(mut whole) => {
                     whole.extend_from_slice(&self.tail);
@@ -94,35 +96,35 @@ impl ChunkBuffer {
         Ok(())
     }
 
-    /// Nothing comes from the client.
+    /// Marks the buffer as waiting for its client.
     pub(crate) fn idle(&mut self) {
         self.share.idle();
     }
 
-    /// Bytes came; `is_slow`: fewer than the floor that counts under pressure.
+    /// Records that data arrived. `is_slow` means below the minimum rate under memory pressure.
     ///
     /// # Errors
-    /// When it was evicted meanwhile.
+    /// Fails if the buffer was evicted meanwhile.
     pub(crate) fn active(&mut self, is_slow: bool) -> Result<(), Evicted> {
         self.share.active(is_slow)
     }
 
-    /// Resolves when others need its memory.
+    /// Resolves when other uploads need this buffer's memory.
     pub(crate) async fn news(&self) -> News {
         self.share.news().await
     }
 
-    /// Gives the memory to others and keeps the bytes in a file. Where that does not work out it stays as it is.
+    /// Spills the buffer to disk and releases its memory. If the write fails, the buffer is unchanged.
     ///
     /// # Errors
-    /// When the bytes are lost.
+    /// Fails only if the data is lost.
     pub(crate) async fn set_aside(&mut self) -> Result<(), BufferLoss> {
         let Some(room) = self.share.aside_room() else {
             self.share.not_set_aside();
             return Ok(());
         };
         let (tail, mut before) = (std::mem::take(&mut self.tail), self.before.take());
-        // Should this future be dropped, the memory is held until the thread is done with it.
+        // If this future is dropped, the memory stays charged until the thread finishes.
         let paid = self.share.lease();
         let written = tokio::task::spawn_blocking(move || {
             let written = room.append(&mut before, &tail);
@@ -147,10 +149,11 @@ impl ChunkBuffer {
         Ok(())
     }
 
-    /// The whole chunk in memory, never to be taken from now on.
+    /// Returns the complete chunk in memory, reading back any spilled data. It can no longer be spilled or
+    /// evicted.
     ///
     /// # Errors
-    /// When its memory or its bytes are lost.
+    /// Fails if its memory or its data is lost.
     pub(crate) async fn whole(mut self) -> Result<(Vec<u8>, Share), BufferLoss> {
         if let Some(before) = self.before.take() {
             let (ahead, behind) = (before.len(), self.tail.len());

@@ -1,5 +1,6 @@
-//! Memory that downloads read ahead into. Where most of it is held by stalled readers, a download goes on through
-//! *transit*: one part at a time, copied out in small pieces as its client takes them, and given up where it does not.
+//! Read-ahead memory for downloads. When stalled clients hold most of it, a download continues in *transit*
+//! memory: one part at a time, copied out in small pieces as the client reads, and dropped if the client
+//! stalls.
 
 use std::sync::Arc;
 
@@ -10,37 +11,37 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::gauge::{BufferGauge, Held};
 use crate::limits::DOWNLOAD_CHUNKS_KNOWN_MAX;
 
-/// The unit in which the budget is counted.
+/// Granularity of the budget.
 const UNIT_BYTES: usize = 64 * KIB;
-/// The share of transit.
+/// Percentage of the budget reserved for transit.
 const TRANSIT_PERCENT: usize = 25;
 
-/// The prefetch memory of a gateway. Cheap to clone.
+/// A gateway's read-ahead budget. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct DownloadMemory {
     ahead: Arc<Semaphore>,
     transit: Arc<Semaphore>,
-    /// For chunks that are known before they are needed.
+    /// One permit per prefetched manifest entry.
     chunks: Arc<Semaphore>,
     gauge: BufferGauge,
 }
 
-/// Bytes that may be held, until it is dropped.
+/// A memory reservation, released on drop.
 pub(crate) struct Prefetch {
     _units: Option<OwnedSemaphorePermit>,
     _held: Held,
 }
 
-/// Room for one part.
+/// The reservation for one part.
 pub(crate) enum Room {
-    /// For as long as the client takes over it.
+    /// May be held for as long as the client needs.
     Ahead(Prefetch),
-    /// Only while the client takes it at once.
+    /// May be held only while the client reads promptly.
     Transit(Prefetch),
 }
 
 impl Prefetch {
-    /// Gives back what is more than `bytes`.
+    /// Shrinks the reservation to `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
         if let Some(units) = &mut self._units {
             drop(units.split(units.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES))));
@@ -50,7 +51,7 @@ impl Prefetch {
 }
 
 impl DownloadMemory {
-    /// A budget of `bytes`.
+    /// Creates a budget of `bytes`.
     pub(crate) fn new(bytes: usize, gauge: BufferGauge) -> Self {
         let part = RPC_BULK_PART_BYTES / UNIT_BYTES;
         let all = (bytes / UNIT_BYTES).max(2 * part);
@@ -60,8 +61,8 @@ impl DownloadMemory {
         Self { ahead: places(all - transit), transit: places(transit), chunks, gauge }
     }
 
-    /// Room for a part of `bytes`, whichever kind is free first. Nobody keeps transit for long, so nobody waits for
-    /// long.
+    /// Reserves memory for a part of `bytes` from whichever pool is free first. Transit memory is held only
+    /// briefly, so the wait is short.
     pub(crate) async fn room(&self, bytes: usize) -> Room {
         let bytes = bytes.min(RPC_BULK_PART_BYTES);
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(1);
@@ -75,18 +76,19 @@ impl DownloadMemory {
         }
     }
 
-    /// Room for so many chunks of a list, if there is some.
+    /// Reserves `count` prefetched manifest entries, if the budget allows.
     pub(crate) fn places_for_chunks(&self, count: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.chunks).try_acquire_many_owned(u32::try_from(count).ok()?).ok()
     }
 
-    /// The piece that every download may hold whatever the others do: counted, not limited.
+    /// Accounts for the small piece that any download may hold. It is counted but not limited.
     pub(crate) fn minimum(&self, bytes: usize) -> Prefetch {
         Prefetch { _units: None, _held: self.gauge.hold(bytes) }
     }
 }
 
-/// Ties to the bytes what must live as long: dropped once the connection has written and dropped them.
+/// Attaches `kept` to the bytes, so that it is dropped only after the connection has written and dropped
+/// them.
 pub(crate) fn tied<K: Send + 'static>(data: Bytes, kept: K) -> Bytes {
     struct Tied<K> {
         data: Bytes,

@@ -1,9 +1,9 @@
-//! How many bytes the gateway holds in buffers, and the most it ever held.
+//! Tracks the current and peak size of the gateway's buffers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes held now and at most. Cheap to clone.
+/// Current and peak bytes. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BufferGauge(Arc<Counts>);
 
@@ -11,13 +11,13 @@ pub(crate) struct BufferGauge(Arc<Counts>);
 struct Counts {
     held: AtomicU64,
     peak: AtomicU64,
-    /// Rung whenever bytes are given back.
+    /// Notified whenever bytes are released.
     #[cfg(test)]
     less: tokio::sync::Notify,
 }
 
 impl BufferGauge {
-    /// Counts `bytes` until the answer is dropped.
+    /// Counts `bytes` until the returned guard is dropped.
     pub(crate) fn hold(&self, bytes: usize) -> Held {
         self.add(bytes);
         Held { gauge: self.clone(), bytes }
@@ -28,12 +28,12 @@ impl BufferGauge {
         self.0.peak.fetch_max(now, Ordering::Relaxed);
     }
 
-    /// Counts `bytes` until as many are forgotten.
+    /// Adds `bytes` without a guard. The caller must `forget` them later.
     pub(crate) fn remember(&self, bytes: usize) {
         self.add(bytes);
     }
 
-    /// Counts `bytes` less.
+    /// Subtracts `bytes`.
     pub(crate) fn forget(&self, bytes: usize) {
         if bytes > 0 {
             self.0.held.fetch_sub(bytes as u64, Ordering::Relaxed);
@@ -42,12 +42,12 @@ impl BufferGauge {
         }
     }
 
-    /// Bytes held now.
+    /// Bytes currently held.
     pub(crate) fn held(&self) -> u64 {
         self.0.held.load(Ordering::Relaxed)
     }
 
-    /// The most bytes held since the start.
+    /// Peak bytes held since startup.
     pub(crate) fn peak(&self) -> u64 {
         self.0.peak.load(Ordering::Relaxed)
     }
@@ -56,7 +56,7 @@ impl BufferGauge {
     #[cfg(test)]
     pub(crate) async fn emptied(&self) {
         loop {
-            // Listened for before the look: what is given back in between is heard.
+            // Register before checking, so that a release in between is not missed.
             let less = self.0.less.notified();
             if self.held() == 0 {
                 return;
@@ -66,7 +66,7 @@ impl BufferGauge {
     }
 }
 
-/// Bytes that are counted as long as it lives.
+/// A guard that keeps its bytes counted until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Held {
     gauge: BufferGauge,
@@ -74,7 +74,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Counts `bytes` instead.
+    /// Changes the counted size to `bytes`.
     pub(crate) fn resize(&mut self, bytes: usize) {
         if bytes >= self.bytes {
             self.gauge.add(bytes - self.bytes);

@@ -1,19 +1,21 @@
-//! Who holds how much of the upload memory, as a decision without I/O.
+//! Allocation policy for upload memory. Does no I/O.
 //!
-//! Three places, each with a limit of its own:
+//! There are three pools, each with its own limit:
 //!
-//! - **small**: the first bytes of any body, up to `small_each`. Short bodies never leave it.
-//! - **open**: buffers that have outgrown it, taken as bytes arrive.
-//! - **slots**: when *open* is full, a body that has more bytes asks for a slot, which covers a whole chunk: what has a
-//!   slot needs nothing more to finish its chunk, so half-received chunks can't wait for each other for ever.
+//! - **small**: the first `small_each` bytes of any body. Short bodies never leave it.
+//! - **open** (the growing pool): buffers that have outgrown the small pool, allocated as data arrives.
+//! - **slots**: used when *open* is full. A slot fits a whole chunk, so its holder needs no more memory to
+//!   finish, and partial chunks cannot deadlock.
 //!
-//! Memory is held against nobody who delivers. While somebody waits, a buffer whose client sends nothing for a moment, or
-//! next to nothing, is *set aside*: its bytes go to a file, its memory back, and it loses nothing. A few are on their way
-//! there at a time. Where files can't be had (none configured, no room, a failed write, or one that has not come to its
-//! end for `pressure_idle`), a body in a slot from which nothing comes goes back to *open* with its bytes, if they fit; if
-//! nothing else helps, the buffer that has been idle longest, beyond `pressure_idle`, is evicted, and before it one that
-//! only trickles: who brings a few bytes now and then is never idle for long, and would hold its place for ever. A sealed
-//! buffer (a complete chunk on its way to a volume) is never taken: it ends by itself.
+//! A body that keeps sending never loses its memory. While another body waits, a buffer whose client is
+//! briefly idle or very slow is *spilled*: its data moves to a file without loss, and its memory is released.
+//! Only a few spills run at once.
+//!
+//! Spilling can be unavailable: not configured, out of space, after a failed write, or while a write has been
+//! pending for `pressure_idle`. An idle body in a slot moves back to *open* if it fits. As a last resort, a
+//! buffer is evicted: first one that only trickles, which is never idle for long and could hold its memory
+//! forever, and then the one idle longest beyond `pressure_idle`. A *sealed* buffer, a complete chunk that is
+//! being stored, is never spilled or evicted, because it will be released anyway.
 
 mod idle;
 
@@ -22,44 +24,44 @@ use std::time::Duration;
 
 use idle::IdleIndex;
 
-/// The sizes of the places, in bytes unless said otherwise.
+/// Pool sizes, in bytes unless stated otherwise, and timeouts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LedgerLimits {
-    /// All small buffers together.
+    /// Total size of the small pool.
     pub(crate) small_bytes: usize,
-    /// One small buffer.
+    /// Maximum size of one small buffer.
     pub(crate) small_each: usize,
-    /// All open buffers together.
+    /// Total size of the growing pool.
     pub(crate) open_bytes: usize,
-    /// How many slots there are.
+    /// Number of slots.
     pub(crate) slots: usize,
-    /// Idle this long, a buffer may be set aside, or a slot given back, while others wait.
+    /// While others wait, a buffer idle for this long may be spilled or lose its slot.
     pub(crate) park_idle: Duration,
-    /// Idle this long, a buffer may be evicted while others wait and files can't be had; and files can't be had while one
-    /// is on its way there for this long.
+    /// While others wait and spilling is unavailable, a buffer idle for this long may be evicted. A spill
+    /// pending for this long also makes spilling unavailable.
     pub(crate) pressure_idle: Duration,
-    /// How long a body waits for room: those before it may be slow, but not for ever.
+    /// Maximum time that a body waits for memory, since the current holders may be slow.
     pub(crate) wait_max: Duration,
-    /// What may be set aside.
+    /// Limits on spilling.
     pub(crate) aside: AsideLimits,
 }
 
-/// How much goes to files.
+/// Limits on spilling to disk.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AsideLimits {
-    /// Bytes in all files together. 0: nothing is set aside.
+    /// Total bytes in spill files. 0 disables spilling.
     pub(crate) bytes: usize,
-    /// Buffers on their way to a file at once.
+    /// Maximum concurrent spills.
     pub(crate) at_once: usize,
-    /// A buffer below this is not worth a file, unless it holds a slot or there is no better one.
+    /// A smaller buffer is spilled only if it holds a slot or there is no better candidate.
     pub(crate) worth: usize,
-    /// The largest buffer; nothing is chosen while less than this is left.
+    /// Maximum buffer size. No spill starts unless this much of `bytes` is left.
     pub(crate) each: usize,
-    /// After a failed write none is tried for this long.
+    /// How long spilling is suspended after a failed write.
     pub(crate) pause: Duration,
 }
 
-/// One buffer.
+/// Identifies a buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct HolderId(u64);
 
@@ -74,45 +76,45 @@ enum Place {
 struct Holder {
     place: Place,
     bytes: usize,
-    /// What it waits to grow to.
+    /// The size that it is waiting to grow to.
     wanted: Option<usize>,
     idle_since: Option<Duration>,
-    /// Since when its client has been below the floor that counts under pressure.
+    /// When its client fell below the minimum rate under memory pressure.
     slow_since: Option<Duration>,
     sealed: bool,
-    /// Since when it is to be set aside, and has not been yet.
+    /// When it was chosen for a spill that has not finished yet.
     leaving_since: Option<Duration>,
-    /// Its bytes in a file.
+    /// Bytes in its spill file.
     aside: usize,
 }
 
 impl Holder {
-    /// Since when others could have had its memory. `None`: they can't.
+    /// Since when its memory has been reclaimable, or `None` if it is not.
     fn takeable_since(&self) -> Option<Duration> {
-        // One that waits itself is not idle: it is we who let it wait.
+        // A buffer that is waiting for memory is not idle, because the delay is the gateway's.
         let takeable =
             !self.sealed && self.leaving_since.is_none() && self.bytes > 0 && self.wanted.is_none();
         self.idle_since.filter(|_| takeable)
     }
 
-    /// Its part of what may lie in files: what does, and what is about to.
+    /// Its charge against the spill limit: bytes already spilled and about to be.
     fn aside_charge(&self) -> usize {
         self.aside + if self.leaving_since.is_some() { self.bytes } else { 0 }
     }
 }
 
-/// What changed for others.
+/// The buffers affected by a call to `settle`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
-    /// These may go on.
+    /// Buffers whose pending request was granted.
     pub(crate) granted: Vec<HolderId>,
-    /// These have lost their buffer.
+    /// Buffers that were evicted.
     pub(crate) evicted: Vec<HolderId>,
-    /// These are to set their buffer aside, unless their client sends again first.
+    /// Buffers that must spill, unless their client resumes first.
     pub(crate) to_set_aside: Vec<HolderId>,
 }
 
-/// The one owner of the counts.
+/// The accounts of all upload buffers.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     limits: LedgerLimits,
@@ -120,20 +122,21 @@ pub(crate) struct Ledger {
     open_used: usize,
     slots_used: usize,
     aside_used: usize,
-    /// Those on their way to a file, by the moment since when: a few.
+    /// The few pending spills, ordered by start time.
     leaving: BTreeSet<(Duration, HolderId)>,
-    /// No file is tried before this moment.
+    /// Spilling is suspended until this time.
     aside_from: Duration,
     holders: HashMap<HolderId, Holder>,
     idle: IdleIndex,
-    /// Whoever waits stands in one of these two, once, and nobody else does: one that is never served would stop all behind it.
+    /// Each waiter is in exactly one of the two queues, and nothing else is. A stale entry would block all
+    /// later ones.
     small_queue: VecDeque<HolderId>,
     large_queue: VecDeque<HolderId>,
     next_id: u64,
 }
 
 impl Ledger {
-    /// Nobody holds anything.
+    /// Creates an empty ledger.
     pub(crate) fn new(limits: LedgerLimits) -> Self {
         Self {
             limits,
@@ -151,7 +154,7 @@ impl Ledger {
         }
     }
 
-    /// A buffer of no bytes.
+    /// Registers an empty buffer.
     pub(crate) fn open(&mut self) -> HolderId {
         let id = HolderId(self.next_id);
         self.next_id += 1;
@@ -169,7 +172,7 @@ impl Ledger {
         id
     }
 
-    /// The one way in which a holder changes: the sums and the order of the idle ones follow.
+    /// Modifies a holder. All changes go through here, so that the totals and the idle index stay consistent.
     fn change(&mut self, id: HolderId, change: impl FnOnce(&mut Holder)) {
         let Some(mut holder) = self.holders.get(&id).copied() else { return };
         self.discount(id, &holder);
@@ -198,8 +201,8 @@ impl Ledger {
         self.idle.remove(id, holder);
     }
 
-    /// Asks for a buffer of `to` bytes in all. True: it is granted. False: it waits; a later [`Changes`] says more. One that
-    /// waits already begins anew.
+    /// Requests a total buffer size of `to` bytes. Returns true if granted. Otherwise the request is queued,
+    /// and a later [`Changes`] reports the result. A repeated request goes to the back of the queue.
     pub(crate) fn grow(&mut self, id: HolderId, to: usize) -> bool {
         self.stop_waiting(id);
         let Some(holder) = self.holders.get(&id).copied() else { return false };
@@ -212,7 +215,7 @@ impl Ledger {
             return true;
         }
         let small = to <= self.limits.small_each && holder.place == Place::Small;
-        // Nobody overtakes those who wait, but a slot has all it needs.
+        // Requests do not overtake waiters, except that a slot already covers a whole chunk.
         let queue_empty = if small { self.small_queue.is_empty() } else { self.large_queue.is_empty() };
         if (queue_empty || holder.place == Place::Slot) && self.try_grant(id) {
             return true;
@@ -225,7 +228,7 @@ impl Ledger {
         false
     }
 
-    /// It waits no more, and keeps what it has.
+    /// Cancels a pending request. The buffer keeps its current memory.
     pub(crate) fn stop_waiting(&mut self, id: HolderId) {
         if self.holders.get(&id).is_some_and(|h| h.wanted.is_some()) {
             self.change(id, |h| h.wanted = None);
@@ -234,7 +237,7 @@ impl Ledger {
         }
     }
 
-    /// Grants a buffer of `to` bytes in all if that takes nothing from those who wait. True: it is granted.
+    /// Grows a buffer to `to` bytes only if that takes nothing from waiters. Returns true if granted.
     pub(crate) fn grow_now(&mut self, id: HolderId, to: usize) -> bool {
         let Some(holder) = self.holders.get(&id).copied() else { return false };
         let may = holder.place == Place::Slot || self.large_queue.is_empty();
@@ -243,7 +246,7 @@ impl Ledger {
         true
     }
 
-    /// Moves a holder to where its wish fits.
+    /// Grants a holder's pending request, moving it to a pool in which it fits.
     fn try_grant(&mut self, id: HolderId) -> bool {
         let Some(holder) = self.holders.get(&id).copied() else { return false };
         let Some(wanted) = holder.wanted else { return true };
@@ -263,7 +266,8 @@ impl Ledger {
             if holder.bytes == 0 {
                 return None;
             }
-            // What holds small memory already must not wait for others that do: together they would stop each other.
+            // Fall through to the other pools: holders of small memory that waited for each other would
+            // deadlock.
         }
         let already = if holder.place == Place::Open { holder.bytes } else { 0 };
         if self.open_used - already + wanted <= self.limits.open_bytes {
@@ -272,13 +276,13 @@ impl Ledger {
         (self.slots_used < self.limits.slots).then_some(Place::Slot)
     }
 
-    /// Nothing comes from its client at the moment.
+    /// Records that a buffer is waiting for its client.
     pub(crate) fn idle(&mut self, id: HolderId, now: Duration) {
         self.change(id, |h| _ = h.idle_since.get_or_insert(now));
     }
 
-    /// Bytes came again, so it stays in memory even if it was chosen to be set aside; `is_slow`: fewer than the floor
-    /// that counts under pressure.
+    /// Records that data arrived, which cancels a pending spill. `is_slow` means below the minimum rate under
+    /// memory pressure.
     pub(crate) fn active(&mut self, id: HolderId, is_slow: bool, now: Duration) {
         self.change(id, |h| {
             (h.idle_since, h.leaving_since) = (None, None);
@@ -286,7 +290,7 @@ impl Ledger {
         });
     }
 
-    /// It was set aside: its buffer is empty again, `bytes` more are in its file.
+    /// Records a finished spill: the buffer is empty, and its file has grown by `bytes`.
     pub(crate) fn set_aside(&mut self, id: HolderId, bytes: usize) {
         self.change(id, |h| {
             (h.place, h.bytes, h.leaving_since) = (Place::Small, 0, None);
@@ -294,25 +298,25 @@ impl Ledger {
         });
     }
 
-    /// It could not be set aside and stays where it is. The next one hardly fares better, so none is tried for a while.
+    /// Records a failed spill. The next would probably fail too, so spilling is suspended for a while.
     pub(crate) fn not_set_aside(&mut self, id: HolderId, now: Duration) {
         self.change(id, |h| h.leaving_since = None);
         self.aside_from = now + self.limits.aside.pause;
     }
 
-    /// Its bytes are back in memory and its file is gone.
+    /// Records that a buffer's spilled data is back in memory and its file is gone.
     pub(crate) fn taken_back(&mut self, id: HolderId) {
         self.change(id, |h| h.aside = 0);
     }
 
-    /// Its chunk is complete; from now on it is never taken.
+    /// Marks a buffer as a complete chunk, which is never spilled or evicted.
     pub(crate) fn seal(&mut self, id: HolderId) {
         self.change(id, |h| {
             (h.sealed, h.leaving_since, h.idle_since, h.slow_since) = (true, None, None, None);
         });
     }
 
-    /// Gives everything back.
+    /// Releases a buffer and everything charged to it.
     pub(crate) fn release(&mut self, id: HolderId) {
         self.stop_waiting(id);
         if let Some(holder) = self.holders.remove(&id) {
@@ -320,18 +324,18 @@ impl Ledger {
         }
     }
 
-    /// Whether anybody waits.
+    /// Whether any request is waiting.
     pub(crate) fn has_waiters(&self) -> bool {
         !self.small_queue.is_empty() || !self.large_queue.is_empty()
     }
 
-    /// Bytes in files, and about to be.
+    /// Bytes spilled or about to be.
     pub(crate) fn aside_bytes(&self) -> usize {
         self.aside_used
     }
 
-    /// Lets those go on that can, and makes room for the first who can't. To be called after every release, and now
-    /// and then while somebody waits.
+    /// Grants the requests that fit, and reclaims memory for the first that does not. Call it after every
+    /// release, and periodically while there are waiters.
     pub(crate) fn settle(&mut self, now: Duration) -> Changes {
         let mut changes = Changes::default();
         for small in [true, false] {
@@ -363,7 +367,7 @@ impl Ledger {
         }
     }
 
-    /// True: some memory is free now.
+    /// Tries to reclaim memory. Returns true if some was freed immediately.
     fn make_room(&mut self, small: bool, now: Duration, changes: &mut Changes) -> bool {
         let places: &'static [Place] = if small { &[Place::Small] } else { &[Place::Open, Place::Slot] };
         if !small && self.park(now) {
@@ -372,7 +376,7 @@ impl Ledger {
         if !self.may_set_aside(now) {
             return self.evict(now, places, changes);
         }
-        // One for each that waits is enough: what is on its way makes room soon, and is followed by the next.
+        // One spill per waiter is enough. It frees memory soon, and then the next one starts.
         let at_once = self.limits.aside.at_once.min(self.waiting(small));
         while self.leaving.len() < at_once && self.may_set_aside(now) {
             let Some(id) = self.choose_for_aside(now, places) else { break };
@@ -387,8 +391,8 @@ impl Ledger {
         bytes > 0 && now >= self.aside_from && self.aside_used + each <= bytes && !self.is_stuck(now)
     }
 
-    /// Whether one has been on its way to a file for so long that nobody may be let wait for it. No other is sent behind
-    /// it: a disk that hangs would come to hold all buffers there are, where evicting frees them.
+    /// Whether a spill has been pending too long to wait for. No further spills start then: a hung disk would
+    /// end up holding every buffer, whereas eviction frees them.
     fn is_stuck(&self, now: Duration) -> bool {
         self.leaving.first().is_some_and(|(since, _)| now.saturating_sub(*since) >= self.limits.pressure_idle)
     }
@@ -404,7 +408,7 @@ impl Ledger {
         Some(if is_worth(&first) { first } else { takeable.find(is_worth).unwrap_or(first) })
     }
 
-    /// Moves one idle body from its slot to open memory.
+    /// Moves one idle body from its slot to the growing pool.
     fn park(&mut self, now: Duration) -> bool {
         let Some(until) = now.checked_sub(self.limits.park_idle) else { return false };
         let room = self.limits.open_bytes.saturating_sub(self.open_used);
@@ -414,7 +418,7 @@ impl Ledger {
         true
     }
 
-    /// Takes the buffer of one that is slow or idle.
+    /// Evicts one slow or idle buffer.
     fn evict(&mut self, now: Duration, places: &'static [Place], changes: &mut Changes) -> bool {
         let until = now.checked_sub(self.limits.pressure_idle);
         let Some(id) = self.idle.takeable(places, until).next() else { return false };
@@ -423,7 +427,7 @@ impl Ledger {
         true
     }
 
-    /// Bytes in all three places; a slot counts what its buffer has.
+    /// Total bytes in all three pools, counting each slot as its buffer's size.
     #[cfg(test)]
     pub(crate) fn bytes(&self) -> usize {
         self.holders.values().map(|h| h.bytes).sum()

@@ -1,4 +1,5 @@
-//! The memory that bodies take, in both directions: bounded, counted, and never held against those who work.
+//! Memory budgets for request and response bodies. Memory is bounded and accounted for, and stalled clients
+//! cannot block active ones.
 
 pub(crate) mod answers;
 pub(crate) mod archives;

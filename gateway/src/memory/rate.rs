@@ -1,45 +1,45 @@
-//! The rate below which a body loses its buffer. Only the time spent waiting for the client counts: a client is
-//! never blamed for our own slowness.
+//! The minimum rate of a request body. Only time spent waiting for the client counts, so the gateway's own
+//! delays are never held against it.
 
 use std::time::Duration;
 
-/// How slow is too slow.
+/// A minimum rate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RateLimits {
-    /// Bytes a second …
+    /// Bytes per second.
     pub(crate) bytes_per_s_min: u64,
-    /// … over this much waiting.
+    /// The waiting time over which the rate is measured.
     pub(crate) window: Duration,
 }
 
-/// Watches one body. Its credit is the time that it may still let us wait: it begins with the window, each byte earns
-/// the time that it may take at the rate, and no credit beyond the window is kept, so that a fast beginning excuses no
-/// stall.
+/// Enforces the minimum rate for one body. Its credit is how long the gateway will still wait. Credit starts
+/// at one window, and each byte earns the time it would take at the minimum rate. It is capped at one window,
+/// so a fast start does not excuse a later stall.
 #[derive(Debug)]
 pub(crate) struct RateFloor {
     limits: RateLimits,
     credit: Duration,
 }
 
-/// A body below the rate.
+/// The body fell below the minimum rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooSlow;
 
 impl RateFloor {
-    /// With a whole window of credit.
+    /// Starts with a full window of credit.
     pub(crate) fn new(limits: RateLimits) -> Self {
         Self { limits, credit: limits.window }
     }
 
-    /// How long the next bytes may take.
+    /// How long to wait for the next bytes.
     pub(crate) fn patience(&self) -> Duration {
         self.credit
     }
 
-    /// `bytes` came after `waited` (0 bytes: nothing came).
+    /// Records that `bytes` (possibly 0) arrived after `waited`.
     ///
     /// # Errors
-    /// When the credit is used up.
+    /// Fails when the credit is exhausted.
     pub(crate) fn note(&mut self, bytes: usize, waited: Duration) -> Result<(), TooSlow> {
         let left = self.credit.saturating_sub(waited);
         if left.is_zero() {
@@ -51,7 +51,8 @@ impl RateFloor {
     }
 }
 
-/// The higher floor that counts only while others wait for buffers: what is below it is no error, but is named slow.
+/// The higher minimum rate that applies under memory pressure. Falling below it is not an error, but marks
+/// the body as slow.
 #[derive(Debug)]
 pub(crate) struct PressureFloor {
     limits: RateLimits,
@@ -59,12 +60,13 @@ pub(crate) struct PressureFloor {
 }
 
 impl PressureFloor {
-    /// With a whole window of credit.
+    /// Starts with a full window of credit.
     pub(crate) fn new(limits: RateLimits) -> Self {
         Self { limits, credit: limits.window }
     }
 
-    /// `bytes` came after `waited`. True: over the last window less came than the floor asks for.
+    /// Records that `bytes` arrived after `waited`. Returns true if the body was below the rate over the last
+    /// window.
     pub(crate) fn note(&mut self, bytes: usize, waited: Duration) -> bool {
         let left = self.credit.saturating_sub(waited);
         let earned_us = (bytes as u64).saturating_mul(1_000_000) / self.limits.bytes_per_s_min.max(1);
@@ -72,7 +74,7 @@ impl PressureFloor {
         left.is_zero()
     }
 
-    /// Whether it has been waited for until no credit was left.
+    /// Whether the credit is exhausted.
     pub(crate) fn is_used_up(&self) -> bool {
         self.credit.is_zero()
     }
@@ -85,7 +87,7 @@ mod tests {
     const LIMITS: RateLimits = RateLimits { bytes_per_s_min: 4096, window: Duration::from_secs(30) };
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// After how many seconds a body of so many bytes a second is given up.
+    /// Returns after how many seconds a body at this rate is rejected.
     fn given_up_after(bytes_per_s: usize, first: usize) -> Option<u32> {
         let mut floor = RateFloor::new(LIMITS);
         floor.note(first, Duration::ZERO).unwrap();

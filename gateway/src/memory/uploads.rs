@@ -1,4 +1,4 @@
-//! Upload memory for many tasks: the [`Ledger`] behind a lock, and the waiting around it.
+//! Upload memory shared between tasks: the [`Ledger`] under a lock, with asynchronous waiting.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -17,32 +17,33 @@ use super::gauge::{BufferGauge, Held};
 use super::ledger::{Changes, HolderId, Ledger, LedgerLimits};
 use crate::limits::{CHUNK_BUFFERS_KEPT, CHUNK_BUFFERS_SPARE_MAX};
 
-/// While bodies wait, one task for all of them looks this often, because idleness ripens without an event.
+/// While bodies wait, one task rechecks the ledger at this interval, since idle timeouts expire without an
+/// event.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// The buffer was taken away because its client sends nothing, or next to nothing, and others wait.
+/// The buffer was evicted because its client was idle or slow while others waited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Evicted;
 
-/// What a body is told while it waits for its client.
+/// A notification to a body that is waiting for its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum News {
-    /// It has lost its buffer.
+    /// The buffer was evicted.
     Evicted,
-    /// It is to set its buffer aside.
+    /// The buffer must be spilled.
     SetAside,
 }
 
-/// Why a buffer does not grow.
+/// Why a buffer could not grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoGrowth {
-    /// It was taken away.
+    /// The buffer was evicted.
     Evicted,
-    /// Nothing became free in time.
+    /// No memory became free in time.
     NoRoom,
 }
 
-/// All upload memory of a gateway.
+/// A gateway's upload memory.
 #[derive(Clone)]
 pub(crate) struct UploadMemory {
     inner: Arc<Inner>,
@@ -55,20 +56,21 @@ struct Inner {
     wait_max: Duration,
     aside: Option<Arc<AsideRoom>>,
     times_aside: AtomicU64,
-    /// What all shares may have together, and what they have.
+    /// Total budget in bytes. `leased` is the part in use.
     budget: usize,
     leased: AtomicUsize,
-    /// Buffers of whole chunks. With what is leased they are never more than the budget.
+    /// Spare full-size chunk buffers. Together with `leased`, they never exceed the budget.
     whole: Buffers,
 }
 
 struct State {
     ledger: Ledger,
-    /// One for each share: woken when there is a verdict.
+    /// One notifier per share, woken by the ledger's decisions.
     wakers: HashMap<HolderId, Arc<Fate>>,
-    /// Whether the task that looks again is there.
+    /// Whether the periodic recheck task is running.
     is_looked_after: bool,
-    /// Whether the task is there that gives spare buffers back, and whether any was needed since it last looked.
+    /// Whether the task that frees spare buffers is running. `is_busy`: whether one was used since its last
+    /// check.
     is_tidied: bool,
     is_busy: bool,
 }
@@ -76,7 +78,7 @@ struct State {
 #[derive(Default)]
 struct Fate {
     news: Notify,
-    // One of those below; written under the state's lock.
+    // One of the constants below. Written under the state's lock.
     verdict: AtomicU8,
 }
 
@@ -86,7 +88,8 @@ const EVICTED: u8 = 2;
 const SET_ASIDE: u8 = 3;
 
 impl UploadMemory {
-    /// Memory with these limits, counted in `gauge`. Nothing is set aside without a room for it, whatever the limits say.
+    /// Creates upload memory that is counted in `gauge`. Without a spill directory, spilling is disabled
+    /// regardless of `limits`.
     pub(crate) fn new(
         mut limits: LedgerLimits,
         clock: SharedClock,
@@ -118,7 +121,7 @@ impl UploadMemory {
         Self { inner: Arc::new(inner) }
     }
 
-    /// A buffer of no bytes.
+    /// Returns an empty reservation.
     pub(crate) fn share(&self) -> Share {
         let fate = Arc::new(Fate::default());
         let mut state = self.inner.state.lock();
@@ -129,17 +132,17 @@ impl UploadMemory {
         Share { lease: Arc::new(lease), fate, idle: false }
     }
 
-    /// Counts bytes that no share pays for.
+    /// Accounts for bytes that no share covers.
     pub(crate) fn count(&self, bytes: usize) -> Held {
         self.inner.gauge.hold(bytes)
     }
 
-    /// Bytes in files.
+    /// Bytes currently spilled.
     pub(crate) fn aside_bytes(&self) -> usize {
         self.inner.state.lock().ledger.aside_bytes()
     }
 
-    /// How often a buffer was set aside.
+    /// Total number of spills.
     pub(crate) fn times_aside(&self) -> u64 {
         self.inner.times_aside.load(Ordering::Relaxed)
     }
@@ -159,7 +162,7 @@ impl Inner {
         }
     }
 
-    /// Looks again until nobody waits any more.
+    /// Rechecks the ledger periodically until there are no waiters.
     async fn look_after(inner: Weak<Self>) {
         loop {
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -175,7 +178,7 @@ impl Inner {
 }
 
 impl Inner {
-    /// Counts what a share has now in the place of what it had. Spare buffers make room for it.
+    /// Records a share's change in size, and frees spare buffers to stay within the budget.
     fn count(&self, before: usize, now: usize) {
         self.gauge.remember(now.saturating_sub(before));
         self.gauge.forget(before.saturating_sub(now));
@@ -187,7 +190,7 @@ impl Inner {
         self.whole.limit(spare.min(CHUNK_BUFFERS_SPARE_MAX));
     }
 
-    /// Sees to it that spare buffers are given back when none is needed any more.
+    /// Starts the task that frees spare buffers once they go unused.
     fn tidy_later(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.is_busy = true;
@@ -204,7 +207,7 @@ impl Inner {
             if !std::mem::replace(&mut state.is_busy, false) {
                 state.is_tidied = false;
                 drop(state);
-                // Until the next share grows.
+                // The limit is raised again when a share next changes size.
                 inner.whole.limit(0);
                 return;
             }
@@ -212,7 +215,7 @@ impl Inner {
     }
 }
 
-/// What is given back when the last one who needs it is done.
+/// A share's memory, which is released when its last user drops it.
 pub(crate) struct Lease {
     inner: Arc<Inner>,
     id: HolderId,
@@ -235,7 +238,7 @@ impl Drop for Lease {
     }
 }
 
-/// The right to so many bytes of buffer. Dropping it gives them back.
+/// A reservation of upload memory, released on drop.
 pub(crate) struct Share {
     lease: Arc<Lease>,
     fate: Arc<Fate>,
@@ -247,20 +250,20 @@ impl Share {
         &self.lease.inner
     }
 
-    /// Keeps the memory from being given back, also after the share was dropped: for threads that work on it.
+    /// Keeps the memory charged even after the share is dropped. For threads that work on the buffer.
     pub(crate) fn lease(&self) -> Arc<Lease> {
         Arc::clone(&self.lease)
     }
 
-    /// Where buffers are set aside.
+    /// The spill directory, if there is one.
     pub(crate) fn aside_room(&self) -> Option<Arc<AsideRoom>> {
         self.inner().aside.clone()
     }
 
-    /// Waits until the buffer may have `to` bytes in all.
+    /// Waits until the reservation can grow to `to` bytes.
     ///
     /// # Errors
-    /// When it was evicted, or waited for too long.
+    /// Fails if the buffer was evicted or the wait timed out.
     pub(crate) async fn grow(&mut self, to: usize) -> Result<(), NoGrowth> {
         self.idle = false;
         let granted = {
@@ -279,7 +282,8 @@ impl Share {
         };
         if !granted {
             let Ok(waited) = tokio::time::timeout(self.inner().wait_max, self.wait()).await else {
-                // What has come may still be stored, which takes a while: nobody is to wait behind it for that.
+                // Leave the queue now. The data received so far may still be stored, and others must not wait
+                // for that.
                 self.tell(|ledger, id, _| ledger.stop_waiting(id));
                 return Err(NoGrowth::NoRoom);
             };
@@ -289,7 +293,7 @@ impl Share {
         Ok(())
     }
 
-    /// A buffer for a whole chunk that is there already, where nobody waits for the memory.
+    /// Takes a spare full-size chunk buffer, if there is one and no other body is waiting for the memory.
     pub(crate) fn whole(&mut self) -> Option<Vec<u8>> {
         let mut buffer = self.inner().whole.take()?;
         if !self.inner().state.lock().ledger.grow_now(self.lease.id, CHUNK_BYTES_MAX) {
@@ -301,7 +305,7 @@ impl Share {
         Some(buffer)
     }
 
-    /// The bytes of a complete chunk. Its buffer, if it is a whole one, is used again when nobody needs them any more.
+    /// Converts a complete chunk to `Bytes`. A full-size buffer is recycled when they are dropped.
     pub(crate) fn bytes(&self, chunk: Vec<u8>) -> Bytes {
         if chunk.capacity() != CHUNK_BYTES_MAX {
             return chunk.into();
@@ -325,7 +329,7 @@ impl Share {
         self.fate.verdict.load(Ordering::Acquire)
     }
 
-    /// Nothing comes from the client.
+    /// Marks the buffer as waiting for its client.
     pub(crate) fn idle(&mut self) {
         if !self.idle {
             self.idle = true;
@@ -334,17 +338,17 @@ impl Share {
         }
     }
 
-    /// Bytes came; `is_slow`: fewer than the floor that counts under pressure.
+    /// Records that data arrived. `is_slow` means below the minimum rate under memory pressure.
     ///
     /// # Errors
-    /// When it was evicted meanwhile.
+    /// Fails if the buffer was evicted meanwhile.
     pub(crate) fn active(&mut self, is_slow: bool) -> Result<(), Evicted> {
         if self.idle {
             self.idle = false;
             let now = self.inner().clock.monotonic();
             let mut state = self.inner().state.lock();
             state.ledger.active(self.lease.id, is_slow, now);
-            // It was chosen a moment before: another will be.
+            // It was just chosen for a spill, so let the ledger choose another.
             if self.verdict() == SET_ASIDE {
                 self.fate.verdict.store(NOTHING, Ordering::Release);
                 self.inner().settle(&mut state);
@@ -353,7 +357,7 @@ impl Share {
         if self.verdict() == EVICTED { Err(Evicted) } else { Ok(()) }
     }
 
-    /// Resolves when others need its memory.
+    /// Resolves when other uploads need this buffer's memory.
     pub(crate) async fn news(&self) -> News {
         loop {
             match self.verdict() {
@@ -364,19 +368,19 @@ impl Share {
         }
     }
 
-    /// Its buffer is empty again: `bytes` of it went to its file.
+    /// Records that `bytes` were spilled and the buffer is empty.
     pub(crate) fn set_aside(&mut self, bytes: usize) {
         self.inner().times_aside.fetch_add(1, Ordering::Relaxed);
         self.lease.count(0);
         self.tell(|ledger, id, _| ledger.set_aside(id, bytes));
     }
 
-    /// It could not be set aside and stays where it is.
+    /// Records a failed spill. The buffer keeps its memory.
     pub(crate) fn not_set_aside(&mut self) {
         self.tell(|ledger, id, now| ledger.not_set_aside(id, now));
     }
 
-    /// What was in its file is in its buffer again.
+    /// Records that the spilled data is back in memory.
     pub(crate) fn taken_back(&mut self) {
         self.tell(|ledger, id, _| ledger.taken_back(id));
     }
@@ -391,10 +395,10 @@ impl Share {
         self.inner().settle(&mut state);
     }
 
-    /// The chunk is complete: from now on it is never taken.
+    /// Marks the chunk as complete, so that it is never spilled or evicted.
     ///
     /// # Errors
-    /// When it was evicted before.
+    /// Fails if the buffer was already evicted.
     pub(crate) fn seal(&mut self) -> Result<(), Evicted> {
         self.tell(|ledger, id, _| ledger.seal(id));
         if self.verdict() == EVICTED { Err(Evicted) } else { Ok(()) }

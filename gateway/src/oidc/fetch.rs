@@ -1,4 +1,4 @@
-//! How an issuer tells its keys: by a document at a known place, which names the place of the keys (OpenID Connect Discovery).
+//! Fetches an issuer's signing keys by OpenID Connect Discovery.
 
 use hay_common::address::is_loopback;
 use reqwest::{Client, ClientBuilder, Url, redirect};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
 
-/// Why the keys of an issuer can't be had.
+/// Why an issuer's keys could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
     #[error("{0} does not answer as it should: {1:?}")]
@@ -36,30 +36,30 @@ struct Told {
     keys: Vec<Value>,
 }
 
-/// An address that nobody on the way can answer for: by https, or on this machine.
+/// Parses a URL that cannot be intercepted in transit: HTTPS, or HTTP on loopback.
 pub(crate) fn trusted(address: &str) -> Option<Url> {
     let url = Url::parse(address).ok()?;
     let is_here = url.host_str().map(is_loopback)?;
     (url.scheme() == "https" || (url.scheme() == "http" && is_here)).then_some(url)
 }
 
-/// What asks such an address, and goes nowhere else than where it is sent.
+/// Configures an HTTP client for such a URL. It does not follow redirects.
 pub(crate) fn asking(address: &Url) -> ClientBuilder {
-    // ring is the one provider; that it is installed already is fine.
+    // ring is the only provider, so it is fine if one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().redirect(redirect::Policy::none());
     if address.host_str().is_some_and(is_loopback) {
-        // The environment names proxies for what is outside.
+        // Proxies from the environment are meant for external hosts.
         builder = builder.no_proxy();
     }
     if address.scheme() == "http" {
-        // It takes no certificates, and a machine without any would fail here.
+        // Plain HTTP needs no root certificates, and loading them would fail on a machine that has none.
         builder = builder.tls_certs_only([]);
     }
     builder
 }
 
-/// All keys that `issuer` tells.
+/// Fetches all keys that `issuer` publishes.
 pub(super) async fn keys(issuer: &str) -> Result<Vec<Value>, FetchError> {
     let place = |address: &str| trusted(address).ok_or_else(|| FetchError::Place(address.to_owned()));
     let at = place(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
@@ -76,7 +76,7 @@ pub(super) async fn keys(issuer: &str) -> Result<Vec<Value>, FetchError> {
 
 async fn document<T: DeserializeOwned>(url: Url) -> Result<T, FetchError> {
     let failed = |error| FetchError::Http(url.clone(), error);
-    // One for each time: it is used so seldom that it would keep connections for nothing.
+    // Use a new client each time. Fetches are too rare to benefit from pooled connections.
     let http = asking(&url).build().map_err(failed)?;
     let mut answer = http.get(url.clone()).send().await.map_err(failed)?;
     if !answer.status().is_success() {

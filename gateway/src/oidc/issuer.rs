@@ -1,4 +1,4 @@
-//! A small issuer of tokens for tests, those of the whole among them: it tells its keys over HTTP, and signs what it is asked to.
+//! A fake token issuer for unit and end-to-end tests. It serves its keys over HTTP and signs any claims.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -12,19 +12,19 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
-/// What an issuer does when it is asked for something.
+/// How the issuer responds to requests.
 pub enum Mood {
-    /// Answers.
+    /// Responds normally.
     Well,
-    /// Closes the connection without a word.
+    /// Closes the connection without responding.
     Down,
-    /// Takes the question, and says nothing.
+    /// Reads the request and never responds.
     Silent,
-    /// Sends this to whatever is asked.
+    /// Sends this raw response to every request.
     Says(String),
 }
 
-/// A running issuer. It ends with this.
+/// A running issuer, which stops when dropped.
 pub struct Issuer {
     address: SocketAddr,
     shared: Arc<Mutex<Shared>>,
@@ -35,7 +35,7 @@ pub struct Issuer {
 struct Shared {
     mood: Mood,
     keys: Vec<Value>,
-    /// How often its keys were asked for.
+    /// Number of requests for its keys.
     asked: usize,
     is_over: bool,
 }
@@ -44,7 +44,7 @@ pub fn encoded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// A head and claims as they are signed.
+/// Encodes a header and claims as the signing input.
 pub fn message(head: &Value, claims: &Value) -> String {
     format!("{}.{}", encoded(head.to_string()), encoded(claims.to_string()))
 }
@@ -80,7 +80,7 @@ impl Issuer {
         issuer
     }
 
-    /// What its tokens call it.
+    /// The `iss` claim of its tokens.
     pub fn name(&self) -> String {
         format!("http://{}", self.address)
     }
@@ -93,12 +93,12 @@ impl Issuer {
         self.shared.lock().unwrap().asked
     }
 
-    /// Tells one more key.
+    /// Publishes an additional key.
     pub fn tell(&self, key: Value) {
         self.shared.lock().unwrap().keys.push(key);
     }
 
-    /// Signs with another key from now on, and tells that one alone.
+    /// Switches to a new signing key, and publishes only that key.
     pub fn rotate(&mut self, id: &str) {
         (self.key, self.key_id) = (new_key(), id.to_owned());
         self.shared.lock().unwrap().keys = vec![told(id, &self.key)];
@@ -108,7 +108,7 @@ impl Issuer {
         json!({ "alg": "ES256", "typ": "JWT", "kid": self.key_id })
     }
 
-    /// What a token says that is good for an hour.
+    /// Returns the claims of a token that is valid for an hour.
     pub fn claims(&self, subject: &str, audience: &str) -> Value {
         let now = SystemClock::shared().wall_ms() / 1_000;
         json!({ "iss": self.name(), "sub": subject, "aud": audience, "iat": now, "exp": now + 3_600 })
@@ -120,7 +120,7 @@ impl Issuer {
         format!("{message}.{}", encoded(signature))
     }
 
-    /// A good token.
+    /// Returns a valid token.
     pub fn token(&self, subject: &str, audience: &str) -> String {
         self.sign(&self.head(), &self.claims(subject, audience))
     }
@@ -129,12 +129,12 @@ impl Issuer {
 impl Drop for Issuer {
     fn drop(&mut self) {
         self.shared.lock().unwrap().is_over = true;
-        // It waits for somebody.
+        // Wake the thread, which is blocked in `accept`.
         drop(TcpStream::connect(self.address));
     }
 }
 
-/// Answers one question. Gives the connection back that is to be left open.
+/// Serves one request. Returns the connection if it must stay open.
 fn answer(mut stream: TcpStream, name: &str, shared: &Mutex<Shared>) -> Option<TcpStream> {
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let (mut asked, mut piece) = (Vec::new(), [0; 1_024]);
@@ -165,7 +165,7 @@ fn answer(mut stream: TcpStream, name: &str, shared: &Mutex<Shared>) -> Option<T
         Mood::Says(reply) => reply.clone(),
     };
     drop(shared);
-    // Whoever has heard enough may be gone.
+    // The client may already have disconnected.
     let _ = stream.write_all(reply.as_bytes());
     None
 }

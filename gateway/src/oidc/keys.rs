@@ -1,7 +1,7 @@
-//! The keys of an issuer, and what they have signed.
+//! An issuer's public keys, and signature verification.
 //!
-//! A key has one algorithm, which follows from the key itself. So no token chooses by which rules it is verified: what its header names has to be that one.
-//! Secrets that both sides share, and tokens without a signature, are no algorithms here.
+//! Each key has one algorithm, determined by the key itself. A token's header must name that algorithm, so a
+//! token cannot choose how it is verified. Shared secrets and unsigned tokens are not supported.
 
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::limits::OIDC_KEYS_MAX;
 
-/// How an issuer signs, by its names in RFC 7518 and RFC 8037.
+/// A signature algorithm, as named in RFC 7518 and RFC 8037.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     /// RSA with PKCS #1 v1.5 and SHA-256.
@@ -32,10 +32,10 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// All of them.
+    /// All supported algorithms.
     pub const ALL: [Self; 5] = [Self::Rs256, Self::Ps256, Self::Es256, Self::Es384, Self::EdDsa];
 
-    /// Its name in headers and keys.
+    /// The `alg` value in token headers and keys.
     pub fn name(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
@@ -47,7 +47,7 @@ impl Algorithm {
     }
 }
 
-/// A name of no algorithm that is known here.
+/// The name is not a supported algorithm.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("it is one of RS256, PS256, ES256, ES384 and EdDSA")]
 pub struct ParseAlgorithmError;
@@ -72,7 +72,7 @@ enum Public {
     Other(UnparsedPublicKey<Vec<u8>>),
 }
 
-/// A key as the issuer tells it (RFC 7517).
+/// A JSON Web Key (RFC 7517).
 #[derive(Deserialize)]
 struct Told {
     kty: String,
@@ -89,7 +89,7 @@ struct Told {
 }
 
 impl Told {
-    /// The algorithm that the key is for. An RSA key may be for two, and is for the usual one where it does not say.
+    /// Returns the key's algorithm. An RSA key can use two, and defaults to RS256.
     fn algorithm(&self) -> Option<Algorithm> {
         let by_type = match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", None) if self.alg.as_deref() == Some(Algorithm::Ps256.name()) => Algorithm::Ps256,
@@ -100,7 +100,7 @@ impl Told {
             _ => return None,
         };
         let says_another = self.alg.as_deref().is_some_and(|alg| alg != by_type.name());
-        // Some tell of the public key what the private one does.
+        // Some issuers list the private key's operation on the public key.
         let is_signing = |op: &String| op == "verify" || op == "sign";
         let signs = self.usage.as_deref().is_none_or(|usage| usage == "sig")
             && self.key_ops.as_ref().is_none_or(|ops| ops.iter().any(is_signing));
@@ -117,7 +117,7 @@ impl Told {
         let other = |how: &'static dyn VerificationAlgorithm, key| {
             Some(Public::Other(UnparsedPublicKey::new(how, key)))
         };
-        // Both coordinates, after the byte that says so.
+        // An uncompressed point: the byte 4, then both coordinates.
         let point = || Some([[4].as_slice(), &bytes(&self.x)?, &bytes(&self.y)?].concat());
         let public = match algorithm {
             Algorithm::Rs256 => rsa(&RSA_PKCS1_2048_8192_SHA256),
@@ -130,11 +130,11 @@ impl Told {
     }
 }
 
-/// The keys of an issuer.
+/// An issuer's usable keys.
 pub(super) struct KeySet(Vec<Key>);
 
 impl KeySet {
-    /// Those among `told` that can be used, and whose algorithm is `taken`. What else an issuer has is none of a gateway's business.
+    /// Keeps the usable keys in `told` whose algorithm is in `taken`, and ignores the others.
     pub fn of(told: Vec<Value>, taken: &[Algorithm]) -> Self {
         let read = |value| serde_json::from_value::<Told>(value).ok()?.key(taken);
         Self(told.into_iter().take(OIDC_KEYS_MAX).filter_map(read).collect())
@@ -144,12 +144,12 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// Whether one of them is called so.
+    /// Whether a key has this ID.
     pub fn has(&self, id: &str) -> bool {
         self.0.iter().any(|key| key.id == id)
     }
 
-    /// Whether the key of that name and algorithm has signed the message.
+    /// Verifies a signature with the key that has this ID and algorithm.
     pub fn have_signed(&self, (id, algorithm): (&str, Algorithm), message: &[u8], signature: &[u8]) -> bool {
         self.0.iter().filter(|key| key.id == id && key.algorithm == algorithm).any(|key| {
             let verified = match &key.public {

@@ -1,7 +1,9 @@
-//! Tokens of other issuers (OpenID Connect): whoever shows one is the user who has that identity (docs/design/access-control.md).
+//! Tokens from external issuers (OpenID Connect). The bearer acts as the user who has the token's identity
+//! (docs/design/access-control.md).
 //!
-//! A gateway verifies such a token by itself, with keys that it asks the issuer for. What is left of it is an [`Identity`] and an end, and the filer is
-//! asked for that as for a key: so who somebody is, and what he may do, is decided where it always is.
+//! The gateway verifies such a token itself, with keys fetched from the issuer. This yields an [`Identity`]
+//! and an expiry. The filer looks the identity up like an API key, so it still decides who the caller is and
+//! what the caller may do.
 
 mod fetch;
 mod keys;
@@ -34,32 +36,33 @@ pub(crate) use fetch::{asking, trusted};
 
 pub use keys::{Algorithm, ParseAlgorithmError};
 
-/// Issuers whose tokens a gateway takes.
+/// The external issuers whose tokens a gateway accepts.
 #[derive(Debug, Clone, Default)]
 pub struct OidcConfig {
-    /// Each with those for whom its tokens have to be.
+    /// Each issuer with its accepted audiences.
     issuers: Vec<(String, Vec<String>)>,
     algorithms: Vec<Algorithm>,
 }
 
-/// Why issuers can't be used as they are named.
+/// An invalid issuer configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OidcConfigError {
-    /// Others could answer in its place.
+    /// The issuer's URL is neither HTTPS nor local, so it could be impersonated.
     #[error("the issuer {0:?} can't be trusted: its address begins with https://, or is on this machine")]
     Address(String),
-    /// It is not said whom its tokens are for.
+    /// The audiences do not match the issuers in number, or one is empty.
     #[error(
         "name the audience of each issuer, in the same order, or one for all: there are {0} issuers and {1} audiences"
     )]
     Audiences(usize, usize),
-    /// There are too many.
+    /// There are too many issuers.
     #[error("a gateway takes tokens of {OIDC_ISSUERS_MAX} issuers at most")]
     TooMany,
 }
 
 impl OidcConfig {
-    /// Takes tokens of these issuers, each for the audience that stands in its place, or all for the same one. Who stands there twice has two.
+    /// Pairs each issuer with the audience at the same position, or all issuers with a single audience. An
+    /// issuer listed twice accepts two audiences.
     ///
     /// # Errors
     /// See [`OidcConfigError`].
@@ -89,12 +92,12 @@ impl OidcConfig {
     }
 }
 
-/// What is known of an issuer's keys.
+/// The cached keys of an issuer.
 #[derive(Default)]
 struct Known {
-    /// Those that it told last, and when.
+    /// The last fetched keys, and the time of that fetch.
     keys: Option<(Arc<KeySet>, Duration)>,
-    /// Whether it told them when it was last asked.
+    /// Whether the last fetch succeeded.
     is_answering: bool,
 }
 
@@ -104,7 +107,8 @@ struct Issuer {
     algorithms: Vec<Algorithm>,
     clock: SharedClock,
     known: Mutex<Known>,
-    /// When it was last asked for a key that somebody showed. Held by who asks, and by who waits to: the others wait for that.
+    /// Time of the last fetch triggered by an unknown key. The lock is held during such a fetch and the pause
+    /// before it, so that other requests wait for its result.
     asked: Arc<tokio::sync::Mutex<Option<Duration>>>,
 }
 
@@ -113,7 +117,7 @@ fn refused(why: &str) -> Failure {
 }
 
 impl Issuer {
-    /// Asks it for its keys. Those that are known are good until it tells others.
+    /// Fetches the issuer's keys. If that fails, the cached keys remain valid.
     async fn ask(&self) {
         let told = tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch::keys(&self.name)).await;
         let problem = match told {
@@ -125,7 +129,7 @@ impl Issuer {
                         "an issuer of tokens tells no key of an algorithm that is taken here: none of its tokens is good"
                     );
                 }
-                // That there is none is an answer, too: what it has withdrawn may have been stolen.
+                // Accept an empty set too, since withdrawn keys may have been stolen.
                 let keys = Some((Arc::new(keys), self.clock.monotonic()));
                 *self.known.lock() = Known { keys, is_answering: true };
                 return;
@@ -141,7 +145,7 @@ impl Issuer {
         self.known.lock().is_answering = false;
     }
 
-    /// Its keys, if the one of that name is among them.
+    /// Returns the cached keys if they are still valid and include `id`.
     fn keys_with(&self, id: &str) -> Option<Arc<KeySet>> {
         let known = self.known.lock();
         let (keys, since) = known.keys.as_ref()?;
@@ -149,8 +153,9 @@ impl Issuer {
         is_good.then(|| Arc::clone(keys))
     }
 
-    /// The same. Where the key is new it is asked for them, but not for every token that somebody has made up: all who came before it was asked share
-    /// the answer, and it is asked so often at most. Nobody is refused for what others have made up a moment ago.
+    /// Like `keys_with`, but fetches the keys if `id` is unknown. Fetches are rate-limited against forged key
+    /// IDs, and all requests that arrived before a fetch share its result. Recent forged tokens can delay a
+    /// valid one, but never cause it to be rejected.
     async fn find_key(self: &Arc<Self>, id: &str, places: &Arc<Semaphore>) -> Result<Arc<KeySet>, Failure> {
         if let Some(keys) = self.keys_with(id) {
             return Ok(keys);
@@ -166,12 +171,12 @@ impl Issuer {
             }
             *asked = Some(self.clock.monotonic());
             let issuer = Arc::clone(self);
-            // Whoever goes away must not leave the others without an answer.
+            // Fetch in a separate task, so that a client disconnect does not cancel it for the other waiters.
             let asking = tokio::spawn(async move {
                 let _asked = asked;
                 issuer.ask().await;
             });
-            // One that has panicked has told nothing.
+            // A panic counts as a fetch without a result.
             let _ = asking.await;
         }
         match self.keys_with(id) {
@@ -185,11 +190,12 @@ impl Issuer {
     }
 }
 
-/// Verifies tokens of the issuers that a gateway was told of.
+/// Verifies tokens from the configured issuers.
 pub(crate) struct Issuers {
     all: Vec<Arc<Issuer>>,
     clock: SharedClock,
-    /// One permit for each request that waits for an issuer. Each has a place among the requests in work, too, and those are for everybody.
+    /// One permit per request waiting for an issuer. This is limited because each also holds one of the
+    /// gateway's shared request permits.
     places: Arc<Semaphore>,
 }
 
@@ -209,7 +215,8 @@ impl Issuers {
         Self { all, clock: clock.clone(), places: Arc::new(Semaphore::new(OIDC_WAITING_MAX)) }
     }
 
-    /// Asks for keys before anybody needs them, and again and again: what an issuer has withdrawn is not good for long. Never ends.
+    /// Fetches all keys at startup and then periodically, so that withdrawn keys soon stop working. Never
+    /// returns.
     pub(crate) async fn keep_fresh(&self) {
         while !self.all.is_empty() {
             join_all(self.all.iter().map(|issuer| issuer.ask())).await;
@@ -218,10 +225,10 @@ impl Issuers {
         std::future::pending().await
     }
 
-    /// Refuses an issuer whose tokens are not taken: what it calls somebody would never let him in.
+    /// Checks that an issuer is configured. An identity from any other could never be used.
     ///
     /// # Errors
-    /// `precondition_failed`, with those that are.
+    /// Returns `precondition_failed`, listing the configured issuers.
     pub(crate) fn check(&self, issuer: &str) -> Result<(), Failure> {
         let names: Vec<_> = self.all.iter().map(|known| known.name.as_str()).collect();
         let text = match names.as_slice() {
@@ -234,10 +241,12 @@ impl Issuers {
         Err(Failure::new(ErrorCode::PreconditionFailed, text))
     }
 
-    /// What the filer knows the holder of a token by, and when that ends, in ms. `None`: it is no such token, but a key's.
+    /// Verifies an external token. Returns the hash by which the filer knows its identity, and its expiry in
+    /// Unix milliseconds. Returns `None` if it is not an external token.
     ///
     /// # Errors
-    /// `unauthenticated` for one that is not good here; `unavailable` where its issuer would have to say, and does not; `overloaded`.
+    /// Returns `unauthenticated` for an invalid token, `unavailable` if the issuer's keys are needed and
+    /// cannot be fetched, or `overloaded`.
     pub(crate) async fn verify(&self, token: &str) -> Result<Option<([u8; 32], u64)>, Failure> {
         if self.all.is_empty() || !token::is_signed(token) {
             return Ok(None);
@@ -248,7 +257,7 @@ impl Issuers {
         let signed = Signed::read(token).map_err(refused)?;
         let issuer = self.all.iter().find(|issuer| issuer.name == signed.claims.iss);
         let issuer = issuer.ok_or_else(|| refused("tokens of its issuer are not taken here"))?;
-        // First what costs nothing: nobody is asked for the key of a token that is over.
+        // Do the cheap checks first, so that an expired token never triggers a fetch.
         let ends_ms = signed.ends_ms(&issuer.audiences, self.clock.wall_ms()).map_err(refused)?;
         if !signed.is_by(issuer.find_key(&signed.key, &self.places).await?.as_ref()) {
             return Err(refused("its issuer has not signed it"));

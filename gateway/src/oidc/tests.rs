@@ -1,4 +1,4 @@
-//! Tokens against a real issuer on loopback: what is good, what is not, and what becomes of it when the issuer is gone.
+//! Tests token validation and issuer outages against an issuer on loopback.
 
 use futures::FutureExt;
 use hay_common::clock::{Clock, ManualClock, SystemClock};
@@ -16,7 +16,7 @@ use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
 
 const AUDIENCE: &str = "haystore";
 
-/// What a gateway that takes tokens of this issuer verifies them with, by a clock that stands.
+/// Returns a verifier for this issuer's tokens, with a manual clock.
 fn issuers(issuer: &Issuer, algorithms: &[Algorithm]) -> (Issuers, Arc<ManualClock>) {
     let clock = ManualClock::at(SystemClock::shared().wall_ms());
     let config = OidcConfig::new(&[issuer.name()], &[AUDIENCE.to_owned()], algorithms.to_vec()).unwrap();
@@ -34,7 +34,7 @@ async fn code(issuers: &Issuers, token: &str) -> ErrorCode {
     }
 }
 
-/// The same object with another field, or without one.
+/// Returns a copy of `object` with one field set, or removed if `value` is null.
 fn with(object: &Value, name: &str, value: Value) -> Value {
     let mut changed = object.clone();
     match value {
@@ -136,7 +136,7 @@ async fn an_hour_between_the_clocks_is_too_much() {
     }
 }
 
-/// An RSA key, as it is told under a name, and what it signs.
+/// An RSA key that can be published under an ID and sign tokens.
 struct Rsa(RsaKeyPair);
 
 impl Rsa {
@@ -169,7 +169,7 @@ async fn no_token_chooses_how_it_is_verified() {
     issuer.tell(with(&rsa.told("pss"), "alg", json!("PS256")));
     issuer.tell(with(&rsa.told("encrypts"), "use", json!("enc")));
     issuer.tell(with(&rsa.told("wraps"), "key_ops", json!(["wrapKey"])));
-    // A secret that an issuer tells by mistake is none.
+    // A symmetric key that the issuer publishes by mistake must be ignored.
     issuer.tell(json!({ "kty": "oct", "kid": "secret", "alg": "HS256", "k": encoded("secret") }));
     let (all, _) = issuers(&issuer, &Algorithm::ALL);
     let claims = issuer.claims("ann", AUDIENCE);
@@ -186,7 +186,7 @@ async fn no_token_chooses_how_it_is_verified() {
         assert!(matches!(all.verify(token).await, Ok(Some(_))), "{token}");
     }
 
-    // With what everybody knows of the keys as the secret.
+    // Try HMAC with the public keys as the secret.
     let known = rsa.told("rsa")["n"].as_str().unwrap().to_owned();
     let by_secret = |secret: &[u8], kid: &str| {
         let message = message(&head("HS256", kid), &claims);
@@ -214,7 +214,7 @@ async fn no_token_chooses_how_it_is_verified() {
         assert_eq!(code(&all, &bad).await, ErrorCode::Unauthenticated, "{bad}");
     }
 
-    // What is not configured is not taken, whatever the issuer tells.
+    // Algorithms that are not configured are rejected, whatever the issuer publishes.
     let (one, _) = issuers(&issuer, &[Algorithm::Es256]);
     for (n, token) in good.iter().enumerate() {
         assert_eq!(one.verify(token).await.is_ok(), n == 3, "{token}");
@@ -233,7 +233,7 @@ async fn an_issuer_is_asked_for_new_keys_but_not_for_each_that_is_made_up() {
     issuer.rotate("second");
     let second = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&second).await.is_ok());
-    // What it does not tell any more has signed nothing from now on.
+    // A key that is no longer published is no longer accepted.
     assert_eq!(code(&issuers, &first).await, ErrorCode::Unauthenticated);
     let head = with(&issuer.head(), "kid", json!("made up"));
     let made_up = issuer.sign(&head, &issuer.claims("ann", AUDIENCE));
@@ -291,7 +291,7 @@ async fn known_keys_go_on_to_serve_while_an_issuer_does_not_tell_them() {
         }
         assert!(issuers.verify(&known).await.is_ok());
     }
-    // But not for ever: whoever got hold of such a key could keep the issuer from telling that it is withdrawn.
+    // Cached keys do expire. Otherwise a key's thief could block the issuer to hide its withdrawal.
     let now_ms = clock.wall_ms();
     clock.advance(OIDC_KEYS_KEPT);
     clock.set_wall_ms(now_ms);
@@ -304,14 +304,14 @@ async fn an_issuer_that_tells_no_key_any_more_has_withdrawn_all() {
     let (issuers, _) = issuers(&issuer, &[Algorithm::Es256]);
     let token = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&token).await.is_ok());
-    // The same answer to both questions.
+    // One body serves as both the discovery document and the key set.
     let none = json!({ "issuer": issuer.name(), "jwks_uri": format!("{}/keys", issuer.name()), "keys": [] });
     issuer.set_mood(Mood::Says(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{none}")));
     issuers.all[0].ask().await;
     assert_eq!(code(&issuers, &token).await, ErrorCode::Unauthenticated);
 }
 
-/// Time passes by itself where all wait.
+/// The paused clock advances automatically when all tasks wait.
 #[tokio::test(start_paused = true)]
 async fn nobody_waits_for_ever_for_an_issuer_that_says_nothing() {
     let issuer = Issuer::start();

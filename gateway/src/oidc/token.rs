@@ -1,4 +1,4 @@
-//! Tokens that issuers sign (JWT, RFC 7519): what one says, and whether that holds. Pure.
+//! Parses and validates JSON Web Tokens (RFC 7519). Does no I/O.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -9,22 +9,22 @@ use serde_json::Value;
 use super::keys::{Algorithm, KeySet};
 use crate::limits::OIDC_LEEWAY;
 
-/// Whether a bearer token is such a one. No key is: there are no dots in theirs.
+/// Whether a bearer token looks like a JWT. The cluster's own tokens never contain a dot.
 pub(super) fn is_signed(token: &str) -> bool {
     token.contains('.')
 }
 
-/// What stands before a token.
+/// The JWT header.
 #[derive(Deserialize)]
 struct Head {
     alg: String,
     kid: String,
     typ: Option<String>,
-    /// What whoever reads it must know beside this. Nothing is known.
+    /// Extensions that the reader must understand. None is supported.
     crit: Option<Value>,
 }
 
-/// Whom a token is for: one, or several.
+/// The `aud` claim: one audience or several.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Audience {
@@ -32,7 +32,7 @@ enum Audience {
     Several(Vec<String>),
 }
 
-/// What a token says. Times are seconds since 1970, and may have fractions.
+/// A token's claims. Times are Unix seconds, and may be fractional.
 #[derive(Deserialize)]
 pub(super) struct Claims {
     pub iss: String,
@@ -41,13 +41,13 @@ pub(super) struct Claims {
     exp: f64,
     nbf: Option<f64>,
     iat: Option<f64>,
-    /// What has happened, as that a session has ended (RFC 8417). Not all issuers say so by `typ`.
+    /// Marks a security event token, such as a logout (RFC 8417). Not all issuers indicate that in `typ`.
     events: Option<Value>,
 }
 
-/// A token that was read, and not believed yet.
+/// A parsed token that has not been verified yet.
 pub(super) struct Signed<'t> {
-    /// The name of the key that it was signed with.
+    /// ID of the signing key.
     pub key: String,
     pub claims: Claims,
     algorithm: Algorithm,
@@ -60,22 +60,22 @@ fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
 }
 
 fn ms(seconds: f64) -> u64 {
-    // Beyond its ends the number is the last one there.
+    // The cast saturates at the bounds of `u64`.
     (seconds * 1_000.0) as u64
 }
 
 impl<'t> Signed<'t> {
-    /// Reads a token.
+    /// Parses a token.
     ///
     /// # Errors
-    /// Says what it is not.
+    /// Returns the reason why the token is malformed or unsupported.
     pub fn read(token: &'t str) -> Result<Self, &'static str> {
         let malformed = "it is no JWT, or lacks one of kid, iss, sub, aud and exp";
         let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (head, claims) = message.split_once('.').ok_or(malformed)?;
         let Head { alg, kid, typ, crit } = decoded(head).ok_or(malformed)?;
         let algorithm = alg.parse().map_err(|_| "it is signed in a way that is not taken here")?;
-        // Those that end a session, among others, are signed by the same key and for the same audience.
+        // Other kinds of token, such as logout tokens, have the same signing key and audience.
         let is_of_type = |typ: &String| ["JWT", "at+jwt"].iter().any(|known| typ.eq_ignore_ascii_case(known));
         if crit.is_some() || !typ.as_ref().is_none_or(is_of_type) {
             return Err("it is no token that opens something");
@@ -88,15 +88,16 @@ impl<'t> Signed<'t> {
         Ok(Self { key: kid, claims, algorithm, message: message.as_bytes(), signature })
     }
 
-    /// Whether its issuer has signed it.
+    /// Whether one of `keys` signed the token.
     pub fn is_by(&self, keys: &KeySet) -> bool {
         keys.have_signed((&self.key, self.algorithm), self.message, &self.signature)
     }
 
-    /// Until when it is good, in ms, if it is now, and for one of `audiences`.
+    /// Checks that the token is currently valid for one of `audiences`, and returns its expiry in Unix
+    /// milliseconds.
     ///
     /// # Errors
-    /// Says why it is not.
+    /// Returns the reason why it is not valid.
     pub fn ends_ms(&self, audiences: &[String], now_ms: u64) -> Result<u64, &'static str> {
         let Claims { aud, exp, nbf, iat, .. } = &self.claims;
         let is_for = |name: &String| audiences.contains(name);

@@ -1,4 +1,4 @@
-//! Bodies of answers.
+//! Response bodies.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,18 +13,19 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use crate::portions::Taken;
 use crate::server::usage::InWork;
 
-/// A body that broke off: the connection is aborted, so that nobody takes what was sent for the whole.
+/// A body failed midway. The connection is aborted, so that the client cannot mistake the data for a complete
+/// body.
 #[derive(Debug, thiserror::Error)]
 #[error("the file could not be read to its end: {0}")]
 pub(crate) struct BrokenOff(pub(crate) String);
 
-/// Parts of a body in their order.
+/// The parts of a streamed body, in order.
 pub(crate) type PartStream = Pin<Box<dyn Stream<Item = Result<Bytes, BrokenOff>> + Send>>;
 
-/// What is sent. Its length is always known, but for archives and the answers to gRPC calls.
+/// A response body. Its length is known, except for archives and gRPC replies.
 pub(crate) struct ReplyBody {
     inner: Inner,
-    /// Counted as a request in work until the body is dropped.
+    /// The request counts as in flight until the body is dropped.
     _permit: Option<Arc<OwnedSemaphorePermit>>,
     _portion: Option<Arc<Taken>>,
     _in_work: Option<InWork>,
@@ -36,14 +37,14 @@ enum Inner {
         stream: PartStream,
         left: u64,
     },
-    /// Parts that are as many as come, and what is said behind them.
+    /// A stream of unknown length, followed by trailers.
     Open {
         stream: PartStream,
         trailers: Option<oneshot::Receiver<HeaderMap>>,
     },
-    /// No bytes, but the length that a GET would have: for HEAD.
+    /// For HEAD: no data, but the length that GET would return.
     Announced(u64),
-    /// The messages of a gRPC call, and how it ended.
+    /// The messages and final status of a gRPC call.
     Messages(tonic::body::Body),
 }
 
@@ -63,53 +64,51 @@ impl ReplyBody {
         self._permit = permit;
     }
 
-    /// Counted as one of the caller's for as long.
+    /// Holds the caller's share of the limit until the body is dropped.
     pub(crate) fn keep_portion(&mut self, portion: impl Into<Arc<Taken>>) {
         self._portion = Some(portion.into());
     }
 
-    /// The connection is in use until the body is dropped.
+    /// Marks the connection as busy until the body is dropped.
     pub(crate) fn keep_connection(&mut self, in_work: InWork) {
         self._in_work = Some(in_work);
     }
 
-    /// Nothing.
     pub(crate) fn empty() -> Self {
         Self::of(Inner::Whole(None))
     }
 
-    /// These bytes.
     pub(crate) fn whole(bytes: Bytes) -> Self {
         Self::of(Inner::Whole(Some(bytes).filter(|b| !b.is_empty())))
     }
 
-    /// `length` bytes, in parts.
+    /// A stream of exactly `length` bytes.
     pub(crate) fn parts(length: u64, stream: PartStream) -> Self {
         Self::of(Inner::Parts { stream, left: length })
     }
 
-    /// As many bytes as come. Who sends them says what the trailers are before they end.
+    /// A stream of unknown length. The producer must send the trailers before the stream ends.
     pub(crate) fn open(stream: PartStream, trailers: oneshot::Receiver<HeaderMap>) -> Self {
         Self::of(Inner::Open { stream, trailers: Some(trailers) })
     }
 
-    /// What a gRPC call is answered with.
+    /// The body of a gRPC reply.
     pub(crate) fn messages(body: tonic::body::Body) -> Self {
         Self::of(Inner::Messages(body))
     }
 
-    /// The length alone.
+    /// A body with a length but no data, for HEAD.
     pub(crate) fn announced(length: u64) -> Self {
         Self::of(Inner::Announced(length))
     }
 
-    /// For HEAD: the same length, no bytes.
+    /// Drops the data but keeps the length, for HEAD.
     pub(crate) fn without_bytes(self) -> Self {
         let length = self.length();
         Self { inner: Inner::Announced(length), ..self }
     }
 
-    /// Its bytes, where all of them are here.
+    /// Returns the data if the body is fully buffered.
     pub(crate) fn all_bytes(&mut self) -> Option<&mut Bytes> {
         match &mut self.inner {
             Inner::Whole(bytes) => bytes.as_mut(),
@@ -117,7 +116,7 @@ impl ReplyBody {
         }
     }
 
-    /// How many bytes are left.
+    /// Bytes remaining, or 0 if the length is unknown.
     pub(crate) fn length(&self) -> u64 {
         match &self.inner {
             Inner::Whole(bytes) => bytes.as_ref().map_or(0, |b| b.len() as u64),
@@ -174,7 +173,7 @@ impl Body for ReplyBody {
 
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
-            // hyper writes the length of HEAD's answers from the header that stands already.
+            // For HEAD, hyper uses the `Content-Length` header that is already set.
             Inner::Announced(_) => SizeHint::with_exact(0),
             Inner::Open { .. } | Inner::Messages(_) => SizeHint::default(),
             _ => SizeHint::with_exact(self.length()),

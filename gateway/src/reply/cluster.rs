@@ -1,4 +1,4 @@
-//! Parts of the cluster as clients see them.
+//! JSON types for Raft group members and volumes.
 
 use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_client::members::GroupMember;
@@ -7,15 +7,15 @@ use hay_common::model::{SizeClass, VolumeState};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// A member of the group of masters, or of filers.
+/// A member of the masters' or the filers' Raft group.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct MemberJson {
-    /// As text: many readers of JSON keep 53 bits of a number.
+    /// The member's ID. It is a string because many JSON parsers keep only 53 bits of a number.
     id: String,
     address: String,
     leader: bool,
     voter: bool,
-    /// How many entries of the group's log it lacks.
+    /// Number of log entries by which the member is behind.
     lag: Option<u64>,
     last_heard_ms_ago: Option<u64>,
     problem: Option<String>,
@@ -35,25 +35,25 @@ impl From<&GroupMember> for MemberJson {
     }
 }
 
-/// The copy of a volume that one server has.
+/// A volume's replica on one server.
 #[derive(Serialize, JsonSchema)]
 struct VolumeCopyJson {
     node: NodeId,
     address: String,
-    /// Whether it is copied there for the first time, and is no copy yet.
+    /// Whether the initial copy is still running. Until it ends, this is not a replica.
     filling: bool,
-    /// Whether what it lacks is copied there.
+    /// Whether the replica is fetching missing needles.
     completing: bool,
-    /// Whether the masters hear the server.
+    /// Whether the masters receive the server's heartbeats.
     alive: bool,
-    /// Whether it may lack needles.
+    /// Whether the replica may be missing needles.
     incomplete: bool,
     problem: String,
-    /// Needles that can't be read there.
+    /// Number of unreadable needles in this replica.
     damaged: u32,
-    /// When all of it was last read through, in ms since 1970; 0: never.
+    /// Time of the last full scrub in Unix milliseconds, or 0 if there was none.
     scrubbed_ms: u64,
-    /// Whether it holds other needles than the largest copy.
+    /// Whether the replica diverges from the largest one.
     differs: bool,
 }
 

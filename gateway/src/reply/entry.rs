@@ -1,4 +1,4 @@
-//! Entries as clients see them: in JSON, and as the headers of a file.
+//! Formats entries for clients, as JSON and as a file's response headers.
 
 use hay_common::ids::ContentHash;
 use hay_common::model::{EntryInfo, EntryKind, LinkTarget};
@@ -13,23 +13,25 @@ use crate::request::attributes::metadata_headers;
 use crate::request::conditions::{entity_tag, http_date};
 use crate::request::path::MOUNTS;
 
-/// Says what a path is: `file` or `directory`.
+/// The entry's type: `file` or `directory`.
 pub(crate) const TYPE_HEADER: HeaderName = HeaderName::from_static("x-haystore-type");
 
-/// Says that a link led to what was asked for, and where that really stands: as it is named in a URL.
+/// The resolved path, percent-encoded, if a link was followed.
 const LINK_HEADER: HeaderName = HeaderName::from_static("x-haystore-link");
 
-/// How many chunks a file has, where these are several: then its ETag is not the hash of its bytes.
+/// The chunk count of a multi-chunk file, whose ETag is not the SHA-256 of its data.
 const CHUNKS_HEADER: HeaderName = HeaderName::from_static("x-haystore-chunks");
 
-/// The tag that a file's bytes have as they were sent, where they are kept in other chunks: then nobody else could tell its ETag.
+/// The ETag of the data in the chunks as sent, if it is stored in different chunks. The client cannot predict
+/// the stored file's ETag.
 const SENT_TAG_HEADER: HeaderName = HeaderName::from_static("x-haystore-sent-etag");
 
-/// What stays as it is in a path in a header: RFC 3986's unreserved characters, slashes, and the colon behind `tenant`.
+/// Characters to escape in a path header: all but RFC 3986's unreserved characters, slashes and the colon of
+/// `tenant:`.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
 
-/// One entry of a listing.
+/// A file, directory, link or mount.
 #[derive(Debug, Serialize, PartialEq, Eq, JsonSchema)]
 pub(crate) struct EntryJson {
     name: String,
@@ -40,14 +42,14 @@ pub(crate) struct EntryJson {
     etag: Option<String>,
     modified: Moment,
     content_type: Option<String>,
-    /// Where a link leads.
+    /// A link's destination.
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<String>,
 }
 
-/// As it is named on the routes for files.
+/// Formats a link's destination as a path of the file routes.
 fn named(link: &LinkTarget) -> String {
-    // A shared namespace has no tenant's name, but the path at which all its members have it.
+    // A shared namespace is named by its mount path instead of a tenant name.
     let front = if link.tenant_name.starts_with(MOUNTS) { "" } else { "tenant:" };
     format!("{front}{}/{}", link.tenant_name, link.path)
 }
@@ -69,19 +71,19 @@ impl From<EntryInfo> for EntryJson {
 }
 
 impl EntryJson {
-    /// With `front` in front of its path: what names the tree, where the caller wrote it.
+    /// Prefixes the path with `front`, the tree prefix of the caller's path.
     pub(crate) fn below(self, front: &str) -> Self {
         Self { path: format!("{front}{}", self.path), ..self }
     }
 }
 
-/// The headers that a file has in every answer to a read, 304 too.
+/// Adds the headers of every response to a file read, including 304.
 pub(crate) fn file_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     validators(entry.content_hash, entry.modified_ms, headers);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
 }
 
-/// Says where something stands that a link led to.
+/// Adds the resolved path if a link was followed.
 pub(crate) fn link_header(entry: &EntryInfo, headers: &mut HeaderMap) {
     let place = entry.link.as_ref().map(|link| utf8_percent_encode(&named(link), ESCAPED).to_string());
     if let Some(value) = place.and_then(|place| HeaderValue::try_from(place).ok()) {
@@ -89,7 +91,7 @@ pub(crate) fn link_header(entry: &EntryInfo, headers: &mut HeaderMap) {
     }
 }
 
-/// What later requests may name as the state that they know.
+/// Adds `ETag` and `Last-Modified`, for later conditional requests.
 pub(crate) fn validators(hash: Option<ContentHash>, modified_ms: u64, headers: &mut HeaderMap) {
     if let Some(value) = hash.and_then(etag_value) {
         headers.insert(ETAG, value);
@@ -99,14 +101,14 @@ pub(crate) fn validators(hash: Option<ContentHash>, modified_ms: u64, headers: &
     }
 }
 
-/// Says which tag the bytes have as they were sent, where that is another.
+/// Adds the ETag of the chunks as sent, if there is one.
 pub(crate) fn sent_tag(hash: Option<ContentHash>, headers: &mut HeaderMap) {
     if let Some(value) = hash.and_then(etag_value) {
         headers.insert(SENT_TAG_HEADER, value);
     }
 }
 
-/// What describes a file's bytes besides: for 200 and 206.
+/// Adds the headers that describe a file's content, for 200 and 206.
 pub(crate) fn content_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     let content_type = entry
         .content_type
@@ -122,7 +124,7 @@ pub(crate) fn content_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     headers.extend(metadata_headers(&entry.user_metadata));
 }
 
-/// The tag as a header.
+/// Formats an ETag as a header value.
 fn etag_value(hash: ContentHash) -> Option<HeaderValue> {
     HeaderValue::try_from(entity_tag(hash)).ok()
 }

@@ -1,4 +1,4 @@
-//! Answers: bodies that are sent, JSON, and refusals.
+//! Responses: bodies, JSON types and errors.
 
 pub(crate) mod body;
 pub(crate) mod cluster;
@@ -16,20 +16,20 @@ use serde::Serialize;
 pub(crate) use body::ReplyBody;
 pub(crate) use refusal::Refusal;
 
-/// Most answers that are no lists take less.
+/// Initial buffer size. Most responses other than listings are smaller.
 const JSON_BYTES_USUAL: usize = 512;
 
-/// What a handler answers with.
+/// A handler's response.
 pub(crate) type Reply = Response<ReplyBody>;
 
-/// An answer without a body.
+/// Builds a response without a body.
 pub(crate) fn empty(status: StatusCode) -> Reply {
     let mut reply = Response::new(ReplyBody::empty());
     *reply.status_mut() = status;
     reply
 }
 
-/// An answer in JSON, never kept by caches on the way.
+/// Builds a JSON response that caches must not store.
 pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Reply {
     let mut bytes = Vec::with_capacity(JSON_BYTES_USUAL);
     if serde_json::to_writer(&mut bytes, value).is_err() {
@@ -43,7 +43,7 @@ pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Reply {
     reply
 }
 
-/// An answer in plain text.
+/// Builds a text response.
 pub(crate) fn text(status: StatusCode, content_type: &'static str, text: String) -> Reply {
     let mut reply = Response::new(ReplyBody::whole(Bytes::from(text)));
     *reply.status_mut() = status;

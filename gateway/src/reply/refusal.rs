@@ -1,4 +1,4 @@
-//! Refusals: one map from failures to HTTP, and the headers that belong to them.
+//! Error responses: the single mapping from failures to HTTP statuses and headers.
 
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use http::header::{ALLOW, CONNECTION, CONTENT_RANGE, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use super::{Reply, json};
 
-/// A failure on its way to a client.
+/// An error to be sent to a client.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Refusal {
     failure: Failure,
     status: Option<StatusCode>,
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// Whether the rest of the request's body may still be on the wire and the connection can't be used again.
+    /// Whether to close the connection, because part of the request body may still be in transit.
     closes: bool,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct ErrorFields<'a> {
 }
 
 impl Refusal {
-    /// Of the code's own status.
+    /// Creates an error with the code's default status.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Failure::new(code, message).into()
     }
@@ -45,7 +45,7 @@ impl Refusal {
         refusal
     }
 
-    /// 416 with the size that ranges must stay in.
+    /// 416 with the file's size in `Content-Range`.
     pub(crate) fn range(size: u64) -> Self {
         let message = format!("no part of the range lies in the file of {size} bytes");
         let mut refusal = Self::new(ErrorCode::RangeNotSatisfiable, message);
@@ -55,35 +55,35 @@ impl Refusal {
         refusal
     }
 
-    /// With another status than the code's own.
+    /// Overrides the code's default status.
     pub(crate) fn with_status(mut self, status: StatusCode) -> Self {
         self.status = Some(status);
         self
     }
 
-    /// With something more that a protocol has to say.
+    /// Adds a protocol-specific header.
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.push((name, value));
         self
     }
 
-    /// Whether it has a header already.
+    /// Whether this header has been added.
     pub(crate) fn has_header(&self, name: &HeaderName) -> bool {
         self.headers.iter().any(|(known, _)| known == name)
     }
 
-    /// What kind it is.
     pub(crate) fn code(&self) -> ErrorCode {
         self.failure.code
     }
 
-    /// The connection ends with this answer.
+    /// Closes the connection after this response.
     pub(crate) fn closing(mut self) -> Self {
         self.closes = true;
         self
     }
 
-    /// Whether it says what is wrong with the request itself. The gateway may have found that out before anybody was asked who calls.
+    /// Whether the error describes a flaw in the request, which the gateway may detect before the token has
+    /// been verified.
     pub(crate) fn is_about_the_request(&self) -> bool {
         matches!(
             self.failure.code,
@@ -94,18 +94,18 @@ impl Refusal {
         )
     }
 
-    /// The same in other words.
+    /// Transforms the failure, keeping the status and headers.
     pub(crate) fn reworded(self, words: impl FnOnce(Failure) -> Failure) -> Self {
         Self { failure: words(self.failure), ..self }
     }
 
-    /// Another refusal in the place of this one. What becomes of the connection stays.
+    /// Replaces this error with another, keeping only the decision to close the connection.
     pub(crate) fn replaced_by(self, failure: Failure) -> Self {
         Self { closes: self.closes, ..failure.into() }
     }
 
-    /// Codes between services mean nothing to a client: when the gateway's own repeats are used up, the service is
-    /// simply not available.
+    /// Maps internal retry codes to `unavailable`. They mean nothing to a client once the gateway's own
+    /// retries are exhausted.
     fn outward_code(&self) -> ErrorCode {
         match self.failure.code.remedy() {
             Remedy::Refresh => ErrorCode::Unavailable,
@@ -113,12 +113,12 @@ impl Refusal {
         }
     }
 
-    /// What it is about, in the words for clients.
+    /// Returns the failure with its client-facing code.
     pub(crate) fn into_failure(self) -> Failure {
         Failure { code: self.outward_code(), ..self.failure }
     }
 
-    /// The answer.
+    /// Builds the HTTP response.
     pub(crate) fn into_reply(self) -> Reply {
         let code = self.outward_code();
         let status = self

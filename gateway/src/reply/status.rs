@@ -1,4 +1,4 @@
-//! The cluster at a glance, as clients see it. What nobody knows just now is null.
+//! JSON types of the cluster status. Values that are currently unknown are null.
 
 use hay_client::filer::{FilerStatus, Garbage, Merging, Reconciling, Staging};
 use hay_client::master::{ClusterStatus, NodeStatus};
@@ -9,14 +9,14 @@ use serde::Serialize;
 use super::cluster::MemberJson;
 use super::tenant::UsageJson;
 
-/// A role that can't do its work, and why.
+/// A role that is not ready, with the reason.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct NotReadyJson {
     pub(crate) role: String,
     pub(crate) reason: String,
 }
 
-/// The cluster at a glance.
+/// An overview of the cluster.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct StatusJson {
     pub(crate) cluster: Option<ClusterId>,
@@ -24,7 +24,7 @@ pub(crate) struct StatusJson {
     pub(crate) not_ready: Vec<NotReadyJson>,
     pub(crate) warnings: Option<Vec<String>>,
     pub(crate) durability: Option<String>,
-    /// How many copies of a content there are to be.
+    /// The configured number of replicas.
     pub(crate) replicas: Option<u32>,
     pub(crate) masters: Option<Vec<MemberJson>>,
     pub(crate) filers: Option<Vec<MemberJson>>,
@@ -35,7 +35,7 @@ pub(crate) struct StatusJson {
     pub(crate) gateway: GatewayStatusJson,
 }
 
-/// What the gateway that was asked says of itself.
+/// The status of the gateway that served the request.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct GatewayStatusJson {
     pub(crate) version: &'static str,
@@ -43,7 +43,7 @@ pub(crate) struct GatewayStatusJson {
     pub(crate) buffer_peak_bytes: u64,
 }
 
-/// What the leader of the masters says of itself.
+/// The status of the leading master.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct MasterStatusJson {
     raft_term: u64,
@@ -63,7 +63,7 @@ impl From<&ClusterStatus> for MasterStatusJson {
     }
 }
 
-/// How many volumes there are.
+/// Volume counts by state. `lacking_copies` counts under-replicated volumes.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct VolumesJson {
     writable: u32,
@@ -93,21 +93,21 @@ pub(crate) struct NodeJson {
     rack: String,
     zone: String,
     tier: String,
-    /// Whether the masters hear it.
+    /// Whether the masters receive the server's heartbeats.
     alive: Option<bool>,
-    /// Null also where it was never heard.
+    /// Milliseconds since the last heartbeat, or null if unknown or there was none.
     last_heard_ms_ago: Option<u64>,
     free_bytes: Option<u64>,
     free_space_reserve_bytes: Option<u64>,
     total_bytes: Option<u64>,
     volumes: Option<u32>,
-    /// Why it gets none.
+    /// Why no new volumes are placed on the server, or null if they can be.
     no_new_volumes: Option<String>,
 }
 
 impl NodeJson {
     pub(crate) fn of(node: &NodeStatus, cluster: &ClusterStatus) -> Self {
-        // Only a leader hears them.
+        // Only a leading master receives heartbeats.
         let known = !cluster.servers_unknown;
         Self {
             node: node.node,
@@ -116,7 +116,7 @@ impl NodeJson {
             zone: node.zone.clone(),
             tier: node.tier.clone(),
             alive: known.then_some(node.alive),
-            // The largest number stands for never.
+            // `u64::MAX` means never.
             last_heard_ms_ago: Some(node.last_heard_ms_ago).filter(|ms| known && *ms != u64::MAX),
             free_bytes: known.then_some(node.free_bytes),
             free_space_reserve_bytes: known.then_some(node.reserve_bytes),
@@ -127,7 +127,7 @@ impl NodeJson {
     }
 }
 
-/// What the leader of the filers says of itself.
+/// The status of the leading filer.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct FilerStatusJson {
     raft_term: u64,
@@ -177,10 +177,10 @@ impl From<&FilerStatus> for FilerStatusJson {
     }
 }
 
-/// Small contents that are in no volume yet.
+/// Small contents that are staged in the filer and not yet in a volume.
 #[derive(Serialize, JsonSchema)]
 struct StagingJson {
-    /// Up to how many bytes new ones come there.
+    /// Size threshold in bytes up to which new contents are staged.
     bytes_max: u32,
     contents: u64,
     bytes: u64,
@@ -198,10 +198,11 @@ impl From<&Staging> for StagingJson {
     }
 }
 
-/// Contents that no file has. They wait, are condemned, and gone when no server has them.
+/// Garbage collection. Unreferenced copies wait for a grace period, are marked for deletion (`condemned`),
+/// and are then deleted from all servers (`gone`). `hindered` counts blocked deletions.
 #[derive(Serialize, JsonSchema)]
 struct GarbageJson {
-    /// How long they wait.
+    /// The grace period in milliseconds.
     grace_ms: Option<u64>,
     oldest_ms: Option<u64>,
     condemned: u64,
@@ -227,15 +228,16 @@ impl From<&Garbage> for GarbageJson {
     }
 }
 
-/// Copies that several tenants have of one content are joined, in passes over all copies. Since the start of the filer that leads.
+/// Background deduplication, which scans all copies and merges (`joined`) those that several tenants have of
+/// one content. The figures reset when the leading filer restarts.
 #[derive(Serialize, JsonSchema)]
 struct MergerJson {
     running: bool,
-    /// Copies that this pass has looked at, or the last one.
+    /// Copies scanned in the current or the last pass.
     looked: u64,
     joined: u64,
     joined_bytes: u64,
-    /// When the last pass came to its end.
+    /// When the last pass ended, in Unix milliseconds.
     ended_ms: Option<u64>,
     problem: Option<String>,
 }
@@ -247,17 +249,18 @@ impl From<&Merging> for MergerJson {
     }
 }
 
-/// What `hay fsck --cluster` has had compared since the start of the filer that leads.
+/// Results of the consistency checks that `hay fsck --cluster` runs. The figures reset when the leading filer
+/// restarts.
 #[derive(Serialize, JsonSchema)]
 struct ReconcilerJson {
     needles: u64,
-    /// Those that no record names.
+    /// Orphan needles, which no metadata references.
     strays: u64,
     removed: u64,
     copies: u64,
-    /// Those that no server has.
+    /// Copies that no volume server holds.
     lost: u64,
-    /// When the last page was compared.
+    /// When the last page was checked, in Unix milliseconds.
     last_ms: Option<u64>,
 }
 

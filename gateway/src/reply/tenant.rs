@@ -1,4 +1,4 @@
-//! Tenants as clients see them.
+//! JSON types for tenants and their usage.
 
 use hay_client::filer::{Tenant, Usage};
 use hay_common::ids::TenantId;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::moment::Moment;
 
-/// What a tenant may use; null: as much as there is.
+/// A quota. Null fields mean unlimited.
 #[derive(Serialize, JsonSchema)]
 struct QuotaJson {
     hard_bytes: Option<u64>,
@@ -16,19 +16,19 @@ struct QuotaJson {
     soft_objects: Option<u64>,
 }
 
-/// What a tree holds, and may hold.
+/// The usage and quota of a tree.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct StoredJson {
-    /// Of the tenant, or of the shared namespace.
+    /// The name of the tenant or shared namespace.
     name: String,
-    /// Of its files; equal files count each.
+    /// Total size of the files. Duplicate files each count in full.
     logical_bytes: u64,
     files: u64,
     directories: u64,
-    /// Of uploads that are under way.
+    /// Bytes of uploads in progress.
     uploading_bytes: u64,
     quota: QuotaJson,
-    /// The soft limits that are passed.
+    /// A warning for each exceeded soft limit.
     warnings: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ impl From<&Usage> for StoredJson {
     }
 }
 
-/// What a tenant stores, and may store.
+/// A tenant's usage and quota.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct UsageJson {
     tenant: TenantId,
@@ -65,15 +65,15 @@ impl From<&Usage> for UsageJson {
     }
 }
 
-/// A tenant, with what it stores.
+/// A tenant, with its usage and quota.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct TenantJson {
     #[serde(flatten)]
     usage: UsageJson,
     created: Moment,
-    /// Since when it is gone, while something of it is left.
+    /// When the tenant was deleted, while its files are still being removed. Otherwise null.
     deleted: Option<Moment>,
-    /// Since when its keys open nothing.
+    /// When the tenant was suspended, or null if it is active.
     suspended: Option<Moment>,
 }
 
@@ -88,7 +88,7 @@ impl From<&Tenant> for TenantJson {
     }
 }
 
-/// What a tenant is to hear of its soft limits.
+/// Returns a warning for each soft limit that the tenant exceeds.
 pub(crate) fn over_soft_limits(usage: &Usage) -> Vec<String> {
     let bytes = usage.logical_bytes.saturating_add(usage.uploading_bytes);
     let objects = usage.files.saturating_add(usage.directories);

@@ -1,4 +1,4 @@
-//! What a writer says of a file besides its bytes: content type and user metadata.
+//! File attributes set by the client: content type and user metadata.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 /// The prefix of headers that carry user metadata.
 pub(crate) const USER_METADATA_PREFIX: &str = "x-haystore-meta-";
 
-/// Kept with the entry as given.
+/// Attributes that are stored with the entry as given.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct WrittenAttributes {
     /// `Content-Type`.
@@ -20,10 +20,10 @@ pub(crate) struct WrittenAttributes {
 }
 
 impl WrittenAttributes {
-    /// Reads the headers of a PUT.
+    /// Parses the headers of a PUT.
     ///
     /// # Errors
-    /// `invalid_argument` for what is no text or stands twice, `too_large` beyond the limits.
+    /// Returns `invalid_argument` for a repeated or non-UTF-8 header, and `too_large` beyond the limits.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Failure> {
         if headers.get_all(CONTENT_TYPE).iter().count() > 1 {
             return Err(Failure::new(ErrorCode::InvalidArgument, "Content-Type stands more than once"));
@@ -69,10 +69,10 @@ impl WrittenAttributes {
     }
 }
 
-/// User metadata as they stand in JSON.
+/// Normalises user metadata from a JSON body.
 ///
 /// # Errors
-/// `invalid_argument` where two names are the same but for their case.
+/// Returns `invalid_argument` if two names differ only in case.
 pub(crate) fn metadata_pairs(said: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
     let mut pairs: Vec<(String, String)> =
         said.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
@@ -87,7 +87,7 @@ pub(crate) fn metadata_pairs(said: &BTreeMap<String, String>) -> Result<Vec<(Str
     }
 }
 
-/// The headers that give user metadata back. What can't stand in a header any more is left out.
+/// Converts user metadata to response headers. Pairs that are not valid as headers are omitted.
 pub(crate) fn metadata_headers(
     pairs: &[(String, String)],
 ) -> impl Iterator<Item = (HeaderName, HeaderValue)> {

@@ -1,4 +1,4 @@
-//! Conditional requests (RFC 9110, section 13). Our entity tags are strong: the content hash in quotes.
+//! Conditional requests (RFC 9110, section 13). The gateway's ETags are strong: the content hash in quotes.
 
 use std::fmt::Write;
 use std::time::{Duration, UNIX_EPOCH};
@@ -8,20 +8,21 @@ use hay_common::ids::ContentHash;
 use http::HeaderMap;
 use http::header::{HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE};
 
-/// Bytes of one of our tags: 64 digits in quotes.
+/// Length of an ETag: 64 digits and two quotes.
 const ENTITY_TAG_BYTES: usize = 66;
-/// Tags in one condition, at most.
+/// Maximum number of tags in one condition.
 const TAGS_MAX: usize = 64;
 
 /// `If-Match` or `If-None-Match`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Tags {
-    /// No such header.
+    /// The header is absent.
     #[default]
     Absent,
-    /// `*`: whatever is there.
+    /// `*`, which matches any existing entry.
     Any,
-    /// Hashes that may stand there. Tags that can't be ours are left out, so it may be empty.
+    /// The listed content hashes. Tags that the gateway could not have issued are omitted, so this may be
+    /// empty.
     Listed(Vec<ContentHash>),
 }
 
@@ -35,7 +36,7 @@ impl Tags {
     }
 }
 
-/// All conditions of a request.
+/// The preconditions of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Conditions {
     /// `If-Match`, strong comparison: weak tags never match.
@@ -46,22 +47,22 @@ pub(crate) struct Conditions {
     unmodified_since_ms: Option<u64>,
 }
 
-/// What a condition on a read decides.
+/// The result of evaluating a read's preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Answer as if there were no condition.
+    /// Respond as if there were no precondition.
     Proceed,
-    /// 304: the client's copy is good.
+    /// 304: the client's copy is current.
     NotModified,
-    /// 412.
+    /// 412: a precondition failed.
     Failed,
 }
 
 impl Conditions {
-    /// Reads the headers of a request.
+    /// Parses the precondition headers.
     ///
     /// # Errors
-    /// `invalid_argument` where a tag list breaks its grammar: a condition is never dropped silently.
+    /// Returns `invalid_argument` for a malformed tag list, so that a condition is never silently ignored.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Failure> {
         Ok(Self {
             if_match: tags(headers, IF_MATCH, Strength::Strong)?,
@@ -71,10 +72,11 @@ impl Conditions {
         })
     }
 
-    /// The same for a write, where the store compares tags only.
+    /// Like `parse`, for a write. The filer compares only ETags.
     ///
     /// # Errors
-    /// `invalid_argument` also for dates: ignoring them could overwrite what the caller meant to keep.
+    /// Also rejects `If-Unmodified-Since`, since ignoring it could overwrite data that the caller meant to
+    /// keep.
     pub(crate) fn parse_for_write(headers: &HeaderMap) -> Result<Self, Failure> {
         if headers.contains_key(IF_UNMODIFIED_SINCE) {
             return Err(Failure::new(
@@ -85,17 +87,17 @@ impl Conditions {
         Self::parse(headers)
     }
 
-    /// Whether there is none.
+    /// Whether the request has no preconditions.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether `If-Match` can't hold whatever is there, because none of its tags can be one of ours.
+    /// Whether `If-Match` must fail, because it lists no tag that the gateway could have issued.
     pub(crate) fn can_never_hold(&self) -> bool {
         matches!(&self.if_match, Tags::Listed(hashes) if hashes.is_empty())
     }
 
-    /// The same for what is there but has neither tag nor date: a directory. Dates are ignored then.
+    /// Evaluates the preconditions for a directory, which has no ETag or date. Date conditions are ignored.
     pub(crate) fn judge_bare(&self) -> Verdict {
         match (self.if_match.holds(None), self.if_none_match.holds(None)) {
             (Some(false), _) => Verdict::Failed,
@@ -104,7 +106,8 @@ impl Conditions {
         }
     }
 
-    /// The order of RFC 9110, section 13.2.2, for GET and HEAD of a file that is there.
+    /// Evaluates the preconditions for GET or HEAD of an existing file, in the order of RFC 9110, section
+    /// 13.2.2.
     pub(crate) fn judge_read(&self, hash: Option<ContentHash>, modified_ms: u64) -> Verdict {
         let seconds = modified_ms / 1000;
         match (self.if_match.holds(hash), self.unmodified_since_ms) {
@@ -120,8 +123,7 @@ impl Conditions {
     }
 }
 
-/// Whether `If-Range`, where there is one, lets a range be answered (section 13.1.5): the strong tag or the exact
-/// date of what is there.
+/// Whether `If-Range` is absent or matches the file's strong ETag or exact date (section 13.1.5).
 pub(crate) fn if_range_holds(headers: &HeaderMap, hash: Option<ContentHash>, modified_ms: u64) -> bool {
     let Some(value) = headers.get(IF_RANGE) else { return true };
     let Ok(text) = value.to_str() else { return false };
@@ -132,9 +134,9 @@ pub(crate) fn if_range_holds(headers: &HeaderMap, hash: Option<ContentHash>, mod
     parse_date(text).is_some_and(|ms| ms / 1000 == modified_ms / 1000)
 }
 
-/// The entity tag of a content.
+/// Formats a content hash as an ETag.
 pub(crate) fn entity_tag(hash: ContentHash) -> String {
-    // As long as it gets from the start: grown piece by piece it would be copied twice.
+    // Preallocate, since growing the string would copy it twice.
     let mut tag = String::with_capacity(ENTITY_TAG_BYTES);
     tag.push('"');
     let _ = write!(tag, "{hash}");
@@ -195,7 +197,7 @@ fn one_tag(text: &str) -> Option<(bool, &str, &str)> {
     Some((weak, tag, after))
 }
 
-/// A date that can't be read is ignored, as the RFC wants it.
+/// Parses a date header. An invalid date is ignored, as the RFC requires.
 fn date(headers: &HeaderMap, name: HeaderName) -> Option<u64> {
     parse_date(headers.get(name)?.to_str().ok()?)
 }
@@ -205,9 +207,9 @@ fn parse_date(text: &str) -> Option<u64> {
     u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
 }
 
-/// `Last-Modified` of a time in milliseconds since 1970.
+/// Formats Unix milliseconds as an HTTP date.
 pub(crate) fn http_date(ms: u64) -> String {
-    // httpdate writes years up to 9999 only.
+    // httpdate supports years only up to 9999.
     let seconds = (ms / 1000).min(253_402_300_799);
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds))
 }
@@ -287,7 +289,7 @@ mod tests {
             (vec![(IF_MODIFIED_SINCE, "yesterday")], Proceed),
             (vec![(IF_UNMODIFIED_SINCE, before.as_str())], Failed),
             (vec![(IF_UNMODIFIED_SINCE, same.as_str())], Proceed),
-            // Tags win over dates.
+            // Tags take precedence over dates.
             (vec![(IF_MATCH, a.as_str()), (IF_UNMODIFIED_SINCE, before.as_str())], Proceed),
             (vec![(IF_NONE_MATCH, b.as_str()), (IF_MODIFIED_SINCE, after.as_str())], Proceed),
             (vec![(IF_MATCH, b.as_str()), (IF_NONE_MATCH, a.as_str())], Failed),

@@ -1,40 +1,43 @@
-//! Digests that a client announces for its whole body: checked before anything becomes visible.
+//! Parses the digests that a client sends for a body. They are verified before the file becomes visible.
 
 use hay_common::error::{ErrorCode, Failure};
 use http::{HeaderMap, HeaderValue};
 
 const OWN: &str = "x-haystore-sha256";
-/// RFC 9530. A PUT without `Content-Encoding` carries the representation itself, so both mean the same here.
+/// RFC 9530 digest fields. Without `Content-Encoding`, a PUT's content is the representation, so they are
+/// equivalent.
 const FIELDS: [&str; 2] = ["content-digest", "repr-digest"];
 
-/// The SHA-256 of the whole body, where a client announces one.
+/// Returns the SHA-256 of the whole body, if the client sent one.
 ///
 /// # Errors
-/// `invalid_argument` where a digest can't be read, or two differ.
+/// Returns `invalid_argument` if a digest is malformed or two digests differ.
 pub(crate) fn announced(headers: &HeaderMap) -> Result<Option<[u8; 32]>, Failure> {
     announced_in(headers, Some(OWN), &FIELDS)
 }
 
-/// The same of a body that is a part of a representation.
+/// Like `announced`, for a body that is only part of a file. Ignores `Repr-Digest`.
 ///
 /// # Errors
-/// As [`announced`].
+/// See [`announced`].
 pub(crate) fn announced_of_part(headers: &HeaderMap) -> Result<Option<[u8; 32]>, Failure> {
     announced_in(headers, Some(OWN), &["content-digest"])
 }
 
-/// The same of the first part, whose request speaks of the whole, too: see [`announced_of_whole`].
+/// Returns the digest of an upload's first body. That request's other digest headers describe the whole file;
+/// see [`announced_of_whole`].
 ///
 /// # Errors
-/// As [`announced`].
+/// See [`announced`].
 pub(crate) fn announced_of_first_part(headers: &HeaderMap) -> Result<Option<[u8; 32]>, Failure> {
     announced_in(headers, None, &["content-digest"])
 }
 
-/// The same of a representation that comes in several requests: what is said of one request's body is not about it.
+/// Returns the digest of a file that is sent in several requests. Ignores `Content-Digest`, which covers only
+/// one body.
 ///
 /// # Errors
-/// As [`announced`].
+/// See [`announced`].
 pub(crate) fn announced_of_whole(headers: &HeaderMap) -> Result<Option<[u8; 32]>, Failure> {
     announced_in(headers, Some(OWN), &["repr-digest"])
 }
@@ -68,7 +71,7 @@ fn announced_in(
     Ok(found)
 }
 
-/// One member of the dictionary `sha-256=:base64:, sha-512=:…:`; other algorithms are not ours to check.
+/// Parses one member of the dictionary `sha-256=:base64:, sha-512=:…:`. Other algorithms are ignored.
 fn sha256_member(member: &str) -> Result<Option<[u8; 32]>, Failure> {
     let Some((algorithm, value)) = member.trim().split_once('=') else { return Ok(None) };
     if algorithm.trim() != "sha-256" {
@@ -81,7 +84,7 @@ fn sha256_member(member: &str) -> Result<Option<[u8; 32]>, Failure> {
         .ok_or_else(|| bad("the sha-256 digest is written as sha-256=:44 characters of base64:"))
 }
 
-/// 32 bytes of base64 with its padding, strictly: one spelling for each value.
+/// Decodes 32 bytes of padded Base64, accepting only the canonical encoding.
 fn base64_32(encoded: &str) -> Option<[u8; 32]> {
     let digits = encoded.strip_suffix('=').filter(|d| d.len() == 43)?;
     let mut out = [0; 32];

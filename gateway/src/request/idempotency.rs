@@ -1,4 +1,4 @@
-//! `Idempotency-Key`: a client that repeats a request under one key has it done once.
+//! `Idempotency-Key`: a request that is repeated with the same key takes effect once.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -6,10 +6,10 @@ use hay_common::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use http::HeaderMap;
 use sha2::{Digest, Sha256};
 
-/// The key of a request, where it has one.
+/// Returns the request's idempotency key, if it has one.
 ///
 /// # Errors
-/// `invalid_argument` for one that is empty, too long, not visible ASCII or given twice.
+/// Returns `invalid_argument` if the key is empty, too long, not visible ASCII or repeated.
 pub(crate) fn key(headers: &HeaderMap) -> Result<Option<String>, Failure> {
     let mut values = headers.get_all("idempotency-key").iter();
     let (Some(value), None) = (values.next(), values.next()) else {
@@ -29,24 +29,24 @@ fn bad(why: &str) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, format!("Idempotency-Key can't be used: {why}"))
 }
 
-/// SHA-256 over what makes a request what it is, so that one key is never taken for two requests.
+/// A SHA-256 of a request's parameters, which detects a key being reused for a different request.
 #[derive(Clone)]
 pub(crate) struct Fingerprint(Sha256);
 
 impl Fingerprint {
-    /// Begins with what is done.
+    /// Starts a fingerprint with the operation's name.
     pub(crate) fn of(method: &str) -> Self {
         Self(Sha256::new()).with(method.as_bytes())
     }
 
-    /// Adds a part; lengths keep `ab`, `c` apart from `a`, `bc`.
+    /// Adds a part. Its length prefix distinguishes `ab`, `c` from `a`, `bc`.
     pub(crate) fn with(mut self, part: &[u8]) -> Self {
         self.0.update((part.len() as u64).to_le_bytes());
         self.0.update(part);
         self
     }
 
-    /// Adds whose tree is meant, where it is not the caller's own.
+    /// Adds the target tree, if it is not the caller's own.
     pub(crate) fn in_tree(self, tree: Option<TenantId>) -> Self {
         match tree {
             None => self,
@@ -54,7 +54,6 @@ impl Fingerprint {
         }
     }
 
-    /// The fingerprint.
     pub(crate) fn finish(self) -> [u8; 32] {
         self.0.finalize().into()
     }

@@ -1,4 +1,4 @@
-//! Small bodies of JSON.
+//! Small JSON request bodies.
 
 use hay_common::error::ErrorCode;
 use http_body_util::BodyExt;
@@ -8,19 +8,20 @@ use crate::limits::{BODY_RATE_WINDOW, DRAINED_BODY_BYTES_MAX, HTTP_JSON_BYTES_MA
 use crate::reply::Refusal;
 use crate::request::unread::RequestBody;
 
-/// Reads a body to its end. Ask for whom first: whoever has no business here must not be waited for.
+/// Reads and parses a JSON body. Authenticate the caller first, so that the gateway never waits for an
+/// unauthenticated client.
 ///
 /// # Errors
-/// `too_large`, `too_slow`, `incomplete_body`; `invalid_argument` where it is not what is wanted, with what is wrong.
+/// Returns `too_large`, `too_slow` or `incomplete_body`, or `invalid_argument` with the parse error.
 pub(crate) async fn read<T: DeserializeOwned>(body: RequestBody) -> Result<T, Refusal> {
     serde_json::from_slice(&bytes(body).await?)
         .map_err(|error| Refusal::new(ErrorCode::InvalidArgument, format!("the body can't be used: {error}")))
 }
 
-/// A small body, whatever is in it.
+/// Reads a small body without parsing it.
 ///
 /// # Errors
-/// `too_large`, `too_slow`, `incomplete_body`.
+/// Returns `too_large`, `too_slow` or `incomplete_body`.
 pub(crate) async fn bytes(body: RequestBody) -> Result<Vec<u8>, Refusal> {
     let late = |_| Refusal::new(ErrorCode::TooSlow, "the body did not come to its end");
     tokio::time::timeout(BODY_RATE_WINDOW, whole(body)).await.map_err(late)?
@@ -36,7 +37,8 @@ async fn whole(mut body: RequestBody) -> Result<Vec<u8>, Refusal> {
         if length <= HTTP_JSON_BYTES_MAX {
             bytes.extend_from_slice(&data);
         } else if length > DRAINED_BODY_BYTES_MAX {
-            // Up to here it is read all the same, so that who is still sending sees the answer instead of a reset.
+            // Up to this limit the excess is drained, so that a client that is still sending sees the
+            // response instead of a reset.
             return Err(too_large().closing());
         }
     }

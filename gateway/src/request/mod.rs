@@ -1,4 +1,4 @@
-//! What a request says, parsed and checked: pure, each part with a table of cases.
+//! Request parsing and validation. The parsers are pure functions with table-driven tests.
 
 pub(crate) mod attributes;
 pub(crate) mod conditions;

@@ -1,17 +1,17 @@
-//! Until when something holds, as people write it.
+//! Parses expiry times.
 
 use hay_common::error::{ErrorCode, Failure};
 
-/// Reads a moment, in ms since 1970, or a day, which counts to its end in UTC.
+/// Parses a timestamp or a date into Unix milliseconds. A date means the end of that day in UTC.
 ///
 /// # Errors
-/// `invalid_argument` for anything else, and for what was before 1970.
+/// Returns `invalid_argument` for any other text, and for times before 1970.
 pub(crate) fn moment(text: &str) -> Result<u64, Failure> {
     let day_after = |text: &str| {
         let day = text.parse::<jiff::civil::Date>().ok()?.tomorrow().ok()?;
         Some(day.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp())
     };
-    // With a time of the day it is no mere day.
+    // Anything longer than a date must be a timestamp.
     let end = if text.len() > "2026-12-31".len() { text.parse().ok() } else { day_after(text) };
     end.and_then(|end: jiff::Timestamp| u64::try_from(end.as_millisecond()).ok()).ok_or_else(|| {
         let text = format!("{text:?} is no time as in 2026-12-31 or 2026-12-31T18:00:00Z");

@@ -1,8 +1,8 @@
-//! Paths of files as they stand in a URL.
+//! Parses and validates file paths.
 //!
-//! The raw path is decoded exactly once, then split: an encoded slash separates like a plain one, so that nothing
-//! that a later reader could take for `..` ever passes. Names are kept as given, byte for byte; only what would make
-//! two spellings of one path, or a path that leaves its tree, is refused.
+//! A URL's path is decoded exactly once and then split. An encoded slash is thus a separator, and nothing
+//! that later code could interpret as `..` passes. Names are kept byte for byte. Apart from the size limits,
+//! a path is rejected only if it would be a second spelling of another path or could leave its tree.
 
 use std::borrow::Cow;
 
@@ -10,33 +10,33 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX};
 use percent_encoding::percent_decode_str;
 
-/// The word in front of a path that names another tenant's tree.
+/// Path prefix that selects another tenant's tree.
 const TENANT_PREFIX: &str = "tenant:";
 /// The directory in which shared namespaces are mounted.
 pub(crate) const MOUNTS: &str = "shared/";
 
-/// A path inside one tree: without a slash in front, with one at the end where a directory is meant.
+/// A path within one tree. It has no leading slash, and a trailing slash denotes a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TreePath {
     text: String,
     tenant: Option<String>,
-    /// What stands in front of `text`, where that lies in a shared namespace. Ends in a slash.
+    /// The mount path, with a trailing slash, if `text` is relative to a shared namespace.
     mount: Option<String>,
 }
 
 impl TreePath {
-    /// Reads what follows the route in the raw request path.
+    /// Parses the percent-encoded part of a request path that follows the route.
     ///
     /// # Errors
-    /// `invalid_path`, naming the rule that is broken.
+    /// Returns `invalid_path`, naming the violated rule.
     pub(crate) fn parse(raw: &str) -> Result<Self, Failure> {
         Self::of_text(&decode(raw)?)
     }
 
-    /// Reads a path that stands as it is, as in JSON; a slash in front changes nothing.
+    /// Parses a path that is not percent-encoded, as in JSON. A leading slash is optional.
     ///
     /// # Errors
-    /// As [`TreePath::parse`].
+    /// See [`TreePath::parse`].
     pub(crate) fn of_json(text: &str) -> Result<Self, Failure> {
         Self::of_text(text.strip_prefix('/').unwrap_or(text))
     }
@@ -50,64 +50,64 @@ impl TreePath {
         Ok(Self { text: text.to_owned(), tenant, mount: None })
     }
 
-    /// The path itself; empty for the root.
+    /// The path within its tree. Empty for the root.
     pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The tenant that `/tenant:NAME/` names, if any.
+    /// The tenant named by a `/tenant:NAME/` prefix, if any.
     pub(crate) fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
 
-    /// What names the tree in front of a path, as the caller wrote it; empty for its own tree.
+    /// The tenant and mount prefix as the caller wrote it. Empty for the caller's own tree.
     pub(crate) fn front(&self) -> String {
         let tenant = self.tenant.as_ref().map(|name| format!("{TENANT_PREFIX}{name}/")).unwrap_or_default();
         tenant + self.mount.as_deref().unwrap_or_default()
     }
 
-    /// How many names there are below the directory of mounts, in which it lies. `None`: it lies elsewhere, or is that itself.
+    /// The number of segments below the mount directory, or `None` if the path is not strictly below it.
     pub(crate) fn names_below_mounts(&self) -> Option<usize> {
         let below = self.text.strip_prefix(MOUNTS)?;
         let below = below.strip_suffix('/').unwrap_or(below);
         (!below.is_empty()).then(|| below.split('/').count())
     }
 
-    /// The name of the shared namespace that may be meant, where the path was not found to lead into one.
+    /// The shared namespace that the path might name, if it was not resolved to a mounted one.
     pub(crate) fn name_at_mounts(&self) -> Option<&str> {
         let below = self.text.strip_prefix(MOUNTS).filter(|_| self.mount.is_none())?;
         below.split('/').next().filter(|name| !name.is_empty())
     }
 
-    /// The same place by its path in the shared namespace whose mount is in this one.
+    /// Rebases the path onto the shared namespace mounted within it. `path` is the part below the mount.
     pub(crate) fn behind_its_mount(self, path: String) -> Self {
         let front = self.text.strip_suffix(path.as_str()).unwrap_or(&self.text);
         let mount = Some(format!("{}/", front.trim_end_matches('/')));
         Self { text: path, mount, ..self }
     }
 
-    /// The same path without a slash at its end.
+    /// Removes a trailing slash.
     pub(crate) fn into_named(mut self) -> Self {
         self.text.truncate(self.text.trim_end_matches('/').len());
         self
     }
 
-    /// Whether it is the mount of a shared namespace itself.
+    /// Whether the path is a shared namespace's mount point.
     pub(crate) fn is_mount(&self) -> bool {
         self.mount.is_some() && self.is_root()
     }
 
-    /// Whether it is the root of the tree.
+    /// Whether the path is the root of its tree.
     pub(crate) fn is_root(&self) -> bool {
         self.text.is_empty()
     }
 
-    /// Whether a directory is meant: the root, or a slash at the end.
+    /// Whether the path denotes a directory: it is the root or has a trailing slash.
     pub(crate) fn is_directory(&self) -> bool {
         self.text.is_empty() || self.text.ends_with('/')
     }
 
-    /// The same path with a directory meant.
+    /// Adds a trailing slash unless the path already denotes a directory.
     pub(crate) fn into_directory(mut self) -> Self {
         if !self.is_directory() {
             self.text.push('/');
@@ -116,7 +116,7 @@ impl TreePath {
     }
 }
 
-/// Decodes `%XX` once; what is no such escape, or no UTF-8, is refused rather than guessed at.
+/// Decodes `%XX` escapes once. Rejects malformed escapes and invalid UTF-8.
 pub(crate) fn decode(raw: &str) -> Result<Cow<'_, str>, Failure> {
     let mut rest = raw.as_bytes();
     while let Some(at) = rest.iter().position(|b| *b == b'%') {
@@ -193,7 +193,7 @@ mod tests {
             ("with%20space", "with space"),
             ("plus+stays", "plus+stays"),
             ("%C3%A4/%E2%82%AC", "ä/€"),
-            // Decomposed and composed forms are two names.
+            // Decomposed and composed forms are different names.
             ("a%CC%88", "a\u{308}"),
             // Decoded once, not twice.
             ("%252e%252e/x", "%2e%2e/x"),
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(long.len(), PATH_BYTES_MAX);
         assert!(TreePath::parse(&long).is_ok());
         assert!(TreePath::parse(&format!("{long}s")).is_err());
-        // Bytes count, not characters.
+        // The limits count bytes, not characters.
         assert!(TreePath::parse(&"%C3%A4".repeat(SEGMENT_BYTES_MAX / 2 + 1)).is_err());
     }
 
@@ -302,7 +302,7 @@ mod tests {
         ] {
             assert_eq!(TreePath::parse(raw).unwrap().name_at_mounts(), name, "{raw}");
         }
-        // One of its directories has the same name as that of the mounts.
+        // The namespace has a directory with the same name as the mount directory.
         let inside = TreePath::parse("shared/lab/shared/x").unwrap().behind_its_mount("shared/x".to_owned());
         assert_eq!((inside.as_str(), inside.name_at_mounts()), ("shared/x", None));
     }

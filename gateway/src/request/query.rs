@@ -1,4 +1,4 @@
-//! Query strings: a few known names, each at most once; a value that can't be read is refused, never guessed.
+//! Parses query strings. Each name may appear once, and invalid values are rejected.
 
 use hay_common::error::{ErrorCode, Failure};
 
@@ -9,10 +9,10 @@ use super::path;
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Decodes `a=b&c=d` as forms do: `+` is a space.
+    /// Decodes `a=b&c=d` with form encoding, in which `+` is a space.
     ///
     /// # Errors
-    /// `invalid_argument` for escapes that can't be decoded, and for a name that stands twice.
+    /// Returns `invalid_argument` for a malformed escape or a repeated name.
     pub(crate) fn parse(raw: Option<&str>) -> Result<Self, Failure> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for pair in raw.unwrap_or("").split('&').filter(|p| !p.is_empty()) {
@@ -26,24 +26,24 @@ impl Query {
         Ok(Self(pairs))
     }
 
-    /// The value of `name`.
+    /// Returns the value of `name`, if present.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
-    /// The value of `name`, which must be there.
+    /// Returns the value of a required parameter.
     ///
     /// # Errors
-    /// `invalid_argument`, in the words of `how` to write it.
+    /// Returns `invalid_argument` with the message `how` if it is missing or empty.
     pub(crate) fn required(&self, name: &str, how: &str) -> Result<&str, Failure> {
         let text = self.text(name).filter(|text| !text.is_empty());
         text.ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, how))
     }
 
-    /// A yes or no; absent is no, a bare name is yes.
+    /// Returns a boolean parameter. An absent name means false, and a name without a value means true.
     ///
     /// # Errors
-    /// `invalid_argument` for anything else.
+    /// Returns `invalid_argument` for a value other than `true`, `false`, `1` or `0`.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Failure> {
         match self.text(name) {
             None | Some("false" | "0") => Ok(false),
@@ -52,10 +52,10 @@ impl Query {
         }
     }
 
-    /// A number between 1 and `max`.
+    /// Returns an integer parameter, or `default` if it is absent.
     ///
     /// # Errors
-    /// `invalid_argument` outside of it.
+    /// Returns `invalid_argument` unless it is between 1 and `max`.
     pub(crate) fn count(&self, name: &str, default: usize, max: usize) -> Result<usize, Failure> {
         let Some(text) = self.text(name) else { return Ok(default) };
         match text.parse() {

@@ -1,4 +1,4 @@
-//! `Range` and what of a file it asks for (RFC 9110, section 14).
+//! Parses the `Range` header and selects the bytes to send (RFC 9110, section 14).
 
 use std::ops::Range;
 
@@ -7,35 +7,35 @@ use http::header::RANGE;
 
 use crate::limits::{RANGES_JOINED_BYTES, RANGES_MAX};
 
-/// One range of a header, before the size of the file is known.
+/// One requested range, before the file size is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Span {
-    /// From the first byte named to the last one named, or to the end.
+    /// From the first offset to the second (inclusive), or to the end of the file.
     From(u64, Option<u64>),
-    /// The last so many bytes.
+    /// The last N bytes.
     Suffix(u64),
 }
 
-/// The ranges that a `Range` header asks for, in its order. None: the whole file, because there is no header, or one that is not understood or lists so
-/// many that a server may ignore it.
+/// The ranges of a `Range` header, in request order. Empty means the whole file: the header is absent,
+/// malformed or has too many ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct RangeAsk(Vec<Span>);
 
-/// What of a file of a known size is to be sent.
+/// The bytes to send from a file of known size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Selection {
-    /// All of it, with 200.
+    /// The whole file, with 200.
     Whole,
-    /// One part, not empty, with 206.
+    /// One non-empty range, with 206.
     Part(Range<u64>),
-    /// Several, none of them empty, with 206 and `multipart/byteranges`.
+    /// Several non-empty ranges, with 206 and `multipart/byteranges`.
     Parts(Vec<Range<u64>>),
-    /// Nothing of what is asked for is there: 416.
+    /// No requested range is within the file: 416.
     Unsatisfiable,
 }
 
 impl RangeAsk {
-    /// Reads the header. RFC 9110 wants what is not understood to be ignored, not refused, and so is a header that stands twice.
+    /// Parses the header. A malformed one is ignored as in RFC 9110, and so is a repeated one.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         let mut lines = headers.get_all(RANGE).iter();
         match (lines.next(), lines.next()) {
@@ -44,19 +44,20 @@ impl RangeAsk {
         }
     }
 
-    /// Whether it is the whole file.
+    /// Whether the whole file is requested.
     pub(crate) fn is_whole(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// What it asks for first.
+    /// The first requested range.
     pub(crate) fn first(&self) -> Option<Span> {
         self.0.first().copied()
     }
 
-    /// What it means for a file of `size` bytes. Parts that overlap or lie close are one, so that nobody gets a byte twice.
+    /// Applies the ranges to a file of `size` bytes. Overlapping or nearby ranges are merged, so no byte is
+    /// sent twice.
     pub(crate) fn select(&self, size: u64) -> Selection {
-        // Content-Range can't name a part of nothing.
+        // `Content-Range` cannot describe a range of an empty file.
         let is_nothing = size == 0 && self.0.iter().any(|span| matches!(span, Span::Suffix(1..)));
         if self.is_whole() || is_nothing {
             return Selection::Whole;
@@ -74,7 +75,7 @@ impl RangeAsk {
 }
 
 impl Span {
-    /// What of a file of `size` bytes it is, if any.
+    /// Clamps the range to a file of `size` bytes. Returns `None` if nothing remains.
     fn within(self, size: u64) -> Option<Range<u64>> {
         let part = match self {
             Self::From(first, last) => first..last.map_or(size, |last| last.saturating_add(1).min(size)),
@@ -84,8 +85,8 @@ impl Span {
     }
 }
 
-/// Joins what overlaps, or has less between it than another part costs. Each part stands where the first of its ranges stood: whoever asks for the end
-/// first has a reason.
+/// Merges ranges that overlap, or whose gap is cheaper to send than another part. A merged range takes the
+/// position of its earliest member, since the request order may matter to the client.
 fn joined(parts: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut sorted: Vec<(usize, Range<u64>)> = parts.enumerate().collect();
     sorted.sort_by_key(|(_, part)| part.start);
@@ -103,7 +104,7 @@ fn joined(parts: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     joined.into_iter().map(|(_, part)| part).collect()
 }
 
-/// A part, not empty, of a file of `size` bytes as `Content-Range` has it.
+/// Formats a non-empty range of a file of `size` bytes for `Content-Range`.
 pub(crate) fn content_range(part: &Range<u64>, size: u64) -> String {
     format!("bytes {}-{}/{size}", part.start, part.end.saturating_sub(1))
 }
@@ -130,7 +131,7 @@ fn parse_span(text: &str) -> Option<Span> {
     }
 }
 
-/// Digits only. What does not fit lies beyond any file.
+/// Parses decimal digits. Overflow saturates, which is beyond the end of any file.
 fn number(text: &str) -> Option<u64> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
@@ -250,7 +251,7 @@ mod tests {
         ]
     }
 
-    /// Whether a byte of a file is in a range, as the RFC says it.
+    /// Whether a byte is in a range, by the RFC's definition.
     fn is_in(byte: u64, span: Span, size: u64) -> bool {
         match span {
             From(first, last) => first <= byte && last.is_none_or(|last| byte <= last),
@@ -271,7 +272,7 @@ mod tests {
             let mut others = 0;
             for byte in 0..size {
                 let times = parts.iter().filter(|part| part.contains(&byte)).count();
-                // What nobody asked for comes only where it costs less than another part.
+                // Unrequested bytes are sent only in gaps that are cheaper than another part.
                 others = if asked(byte) || times == 0 { 0 } else { others + 1 };
                 prop_assert!(times == usize::from(asked(byte) || others > 0), "byte {byte}: {times} times");
                 prop_assert!(others <= RANGES_JOINED_BYTES, "byte {byte}");

@@ -1,7 +1,7 @@
-//! What nobody reads of a request's body.
+//! Handles request bodies that the handler did not read to the end.
 //!
-//! A connection on which something of a body is left can't be used again. Where the answer does not say so, the client puts its next
-//! request there, and gets none.
+//! A connection with unread body data cannot be reused. Unless the response says so, the client would send
+//! its next request there and get no response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,30 +23,30 @@ use crate::portions::Taken;
 use crate::reply::Reply;
 use crate::server::usage::InWork;
 
-/// A request's body. Dropped before its end it goes back to whoever answers the request.
+/// A request body. If it is dropped before its end, the remainder goes to its `Unread`.
 pub(crate) struct RequestBody<B: Body = Incoming> {
-    /// `None` only while it is dropped.
+    /// `None` for a `given` body, and during drop.
     body: Option<B>,
-    /// It was asked for its bytes: then a client that waits to be told to go on is told so.
+    /// Whether the body has been polled, which sends `100 Continue` to a client that expects it.
     was_asked: bool,
     ended: bool,
     back: Option<Back<B>>,
-    /// What did not come over a connection as a body.
+    /// The data of an in-memory body that did not come from a connection.
     given: Option<Bytes>,
-    /// What its request has of the places that all share.
+    /// The request's concurrency permits.
     _places: Option<Places>,
 }
 
-/// A place among all requests of its kind, and one among those of the caller.
+/// A gateway-wide permit, and the caller's share of that limit.
 type Places = (Option<Arc<OwnedSemaphorePermit>>, Arc<Taken>);
 
-/// Where a body goes back to, and whether it was asked for its bytes.
+/// The slot that receives a dropped body, together with `was_asked`.
 type Back<B> = Arc<Mutex<Option<(B, bool)>>>;
 
-/// What came back of a body.
+/// Receives the unread remainder of a body.
 pub(crate) struct Unread<B = Incoming> {
     back: Option<Back<B>>,
-    /// Whether the client sends nothing before it is told to go on.
+    /// Whether the client waits for `100 Continue` before it sends the body.
     waits: bool,
     version: Version,
 }
@@ -61,15 +61,15 @@ impl<B: Body> RequestBody<B> {
         (request, unread)
     }
 
-    /// Keeps these, too, until the body is dropped. Whoever receives it in a task of its own may still be at it when the client has gone and nobody answers the
-    /// request any more: else one client could leave any number of uploads behind.
+    /// Holds these permits until the body is dropped. A task that receives the body can outlive the handler
+    /// after a disconnect, so one client could otherwise leave unlimited uploads running.
     pub(crate) fn keep(&mut self, places: Places) {
         self._places = Some(places);
     }
 }
 
 impl RequestBody {
-    /// A body that is here already.
+    /// Wraps a body that is already in memory.
     pub(crate) fn given(bytes: Bytes) -> Self {
         let given = Some(bytes).filter(|bytes| !bytes.is_empty());
         Self { body: None, was_asked: false, ended: true, back: None, given, _places: None }
@@ -90,7 +90,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for RequestBody<B> {
         self.was_asked = true;
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(body).poll_frame(cx));
-        // Nothing comes after an end, whether it was whole or not.
+        // No frame follows the end of the body or an error.
         self.ended = !matches!(frame, Some(Ok(_)));
         Poll::Ready(frame)
     }
@@ -123,9 +123,10 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Send,
 {
-    /// Reads what is left where that is soon done. Elsewhere the answer says that the connection ends with it, and some more is read
-    /// behind it, so that a client that is still sending sees the answer and no reset: its request is in work for as long. One that waits
-    /// to be told to go on has sent nothing, and is told nothing.
+    /// Drains the remainder if that finishes quickly. Otherwise marks the response as closing the connection,
+    /// and keeps draining in the background, so that a client that is still sending sees the response instead
+    /// of a reset. The connection counts as busy meanwhile. A body that is still waiting for `100 Continue`
+    /// is not read.
     pub(crate) async fn settle(self, reply: &mut Reply, tasks: &TaskTracker, in_work: &InWork) {
         let Some((mut body, was_asked)) = self.back.and_then(|back| back.lock().take()) else { return };
         let waits = self.waits && !was_asked;
@@ -139,7 +140,7 @@ where
                 return;
             }
         }
-        // A stream of HTTP/2 ends alone.
+        // An HTTP/2 stream can end without closing the connection.
         if self.version < Version::HTTP_2 {
             reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -147,14 +148,14 @@ where
             let in_work = in_work.clone();
             tasks.spawn(async move {
                 let _in_work = in_work;
-                // Either way the body is dropped then.
+                // The body is dropped whatever the result.
                 let _ = tokio::time::timeout(DRAINED_BODY_TIME, read_off(&mut body, &mut left)).await;
             });
         }
     }
 }
 
-/// Whether it came to its end before `left` bytes were read.
+/// Discards up to `left` bytes. Returns whether the body ended within them.
 async fn read_off<B: Body<Data = Bytes> + Unpin>(body: &mut B, left: &mut usize) -> bool {
     while *left > 0 {
         match body.frame().await {
@@ -202,7 +203,8 @@ mod tests {
         let part = Bytes::from(vec![7; 1 << 20]);
         let too_many = DRAINED_BODY_BYTES_MAX / part.len() + 1;
         let in_work = Usage::new(BufferGauge::default(), ManualClock::at(0)).begin();
-        // (parts that are there, whether more may come, whether the client waits to be told to go on, and is, what the answer says)
+        // (parts sent, whether more may follow, expects 100 Continue, received it, response closes the
+        // connection)
         for (parts, open, expect, is_told, closes) in [
             (3, false, false, false, false),
             (3, true, false, false, true),

@@ -1,8 +1,8 @@
-//! Bytes that go on where an upload ends: what both standards for resumable uploads stand on.
+//! Appends to a sequential upload. Used by both tus and the IETF draft.
 //!
-//! Chunks are those of every file, so the last one is mostly not full. It is kept as a small one of its own, and what comes next is put
-//! beside it, until something comes that fills the chunk: then one is stored in the place of all. So a byte is stored twice at most, however small
-//! the requests are.
+//! An upload has the same chunks as any file, so its last chunk is usually partial. That is stored as a small
+//! piece, and later data as further pieces. When the chunk fills, one full chunk replaces them all. Small
+//! requests therefore do not each rewrite the partial chunk.
 
 use std::sync::Arc;
 
@@ -21,20 +21,20 @@ use crate::ingest::digest::Digest;
 use crate::ingest::large::Gathering;
 use crate::ingest::store::{Place, chunk_of, hash_of, own_or_append_at};
 
-/// Parts of a chunk that are kept beside each other; one more, and they become one.
+/// Maximum pieces of a partial chunk. One more causes them to be merged.
 const PARTS_MAX: u64 = REFS_PER_ROW_MAX as u64 - 1;
 
-/// What became of a body.
+/// The result of appending a body.
 #[derive(Debug)]
 pub(crate) struct Appended {
-    /// So many bytes of the upload are on disk now.
+    /// Bytes of the upload that are now stored.
     pub(crate) end: u64,
-    /// Why no more.
+    /// The error that stopped the body, if any.
     pub(crate) fault: Option<Failure>,
 }
 
-/// Where what comes next begins in the file: behind all that there is, or where the last chunk begins that is not full, where one will take its
-/// place.
+/// Returns the offset of the next chunk to store: the end of the upload for another piece, or the start of
+/// the partial chunk if that will be replaced.
 fn begins_at(upload: &Upload, coming: Option<u64>) -> u64 {
     let had = upload.seen.bytes;
     let full = had - had % CHUNK;
@@ -46,11 +46,11 @@ fn begins_at(upload: &Upload, coming: Option<u64>) -> u64 {
     if coming.is_some_and(stays_small) { had } else { full }
 }
 
-/// Adds a body to an upload. What has come of it when it breaks off is kept. To be run in a task of its own: when the client goes away, the rest is
-/// still to be stored.
+/// Appends a body to an upload, keeping the received data if the body is interrupted. Must run in its own
+/// task, so that this data is stored even if the client disconnects.
 ///
 /// # Errors
-/// Where nothing can be added at all.
+/// Fails only if the append cannot start. Later errors are returned in `Appended`.
 pub(crate) async fn append<B>(
     app: &Arc<App>,
     at: &Ongoing,
@@ -68,7 +68,7 @@ where
     let mut going = Going { app, at, upload, session, offset, end: had };
     let mut waiting = None;
     loop {
-        // The next chunk comes while the one before is stored.
+        // Receive the next chunk while the previous one is being stored.
         let coming = async { Ok::<_, Failure>(chunker.next().await) };
         let fault = match tokio::try_join!(coming, going.store(waiting.take())) {
             Ok((Ok(Some(chunk)), ())) => {
@@ -86,15 +86,15 @@ where
     }
 }
 
-/// An upload to which chunks are being added.
+/// The state of an append in progress.
 struct Going<'a> {
     app: &'a App,
     at: &'a Ongoing,
     upload: &'a Upload,
     session: Arc<Session>,
-    /// Where the next chunk begins.
+    /// Offset of the next chunk.
     offset: u64,
-    /// What has come. More than `offset`, until the first chunk takes the place of the last one.
+    /// Current size of the upload. Exceeds `offset` until the first chunk has replaced the partial one.
     end: u64,
 }
 
@@ -102,7 +102,7 @@ impl Going<'_> {
     async fn store(&mut self, full: Option<FullChunk>) -> Result<(), Failure> {
         let Some(mut full) = full else { return Ok(()) };
         let end = self.offset + full.data.len() as u64;
-        // Nothing may have come behind what was there.
+        // The chunk may contain only bytes that were already stored.
         if end <= self.end {
             return Ok(());
         }
@@ -117,10 +117,10 @@ impl Going<'_> {
     }
 }
 
-/// Adds all of a body to an upload, or nothing: it has a digest, which is known to be right only at its end.
+/// Appends a body atomically, because its digest can be verified only at its end.
 ///
 /// # Errors
-/// What the body, the volumes or the filer say; `digest_mismatch`.
+/// Returns `digest_mismatch`, or any error from the body, the volume servers or the filer.
 pub(crate) async fn append_whole<B>(
     app: &Arc<App>,
     at: &Ongoing,
@@ -133,7 +133,7 @@ where
 {
     let (had, announced) = (upload.seen.bytes, chunker.announced());
     let offset = begins_at(upload, announced);
-    // What is held until the end is taken by one command.
+    // One command must be able to adopt all the chunks.
     let most = REFS_PER_ROW_MAX as u64 * CHUNK;
     if announced.is_none_or(|coming| coming > most - CHUNK) {
         let text = format!(

@@ -1,4 +1,5 @@
-//! Whether an upload is what was announced. That takes reading all of it: so each is read once at a time, and only while somebody waits for the answer.
+//! Verifies an upload's whole-file digest. This rereads all its data, so only one check runs per upload, and
+//! only while a client waits for it.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -21,12 +22,13 @@ use crate::compose::Turns;
 use crate::ingest::finish::check_digest;
 use crate::limits::CUT_ANEW_AT_ONCE;
 
-/// The uploads that are being read, each with what is cancelled when that is over.
+/// The uploads being reread, each with a token that is cancelled when the read ends.
 pub(crate) struct Checks {
     reading: Mutex<HashMap<UploadId, CancellationToken>>,
-    /// One permit for each that is stored anew meanwhile.
+    /// One permit per upload being rechunked.
     cuts: Semaphore,
-    /// One turn for each tenant, which comes before a permit. Else one that completes many uploads would keep all others waiting for hours.
+    /// A per-tenant lock, taken before the permit. Otherwise a tenant that completes many uploads could block
+    /// all others for hours.
     turns: Turns,
 }
 
@@ -36,7 +38,7 @@ impl Default for Checks {
     }
 }
 
-/// An upload among those, until this is dropped.
+/// Registers an upload as being reread until dropped.
 struct Place<'c>(&'c Checks, UploadId);
 
 impl Drop for Place<'_> {
@@ -48,7 +50,8 @@ impl Drop for Place<'_> {
 }
 
 impl Checks {
-    /// A place for an upload; else what is cancelled when whoever reads it is done.
+    /// Registers an upload. If it is already being reread, returns the token that signals the end of that
+    /// read.
     fn enter(&self, upload: UploadId) -> Result<Place<'_>, CancellationToken> {
         match self.reading.lock().entry(upload) {
             Entry::Occupied(there) => Err(there.get().clone()),
@@ -59,11 +62,12 @@ impl Checks {
         }
     }
 
-    /// Has an upload into a tenant's tree stored anew, also when its client goes away. Where it is being read for another request, waits for the end of that, and
-    /// gives nothing.
+    /// Runs `work` to rechunk an upload into `tree`, even if the client disconnects. If another request is
+    /// already rereading the upload, waits for it and returns `None`.
     ///
     /// # Errors
-    /// `unavailable` where nobody waits for that end any more: else each who had asked would have all of it read again.
+    /// Returns `unavailable` if the client disconnects during that wait. Otherwise each abandoned request
+    /// could cause another full read.
     pub(super) async fn cut<T>(
         &self,
         (tree, upload): (TenantId, UploadId),
@@ -81,15 +85,15 @@ impl Checks {
             }
         };
         let _turn = self.turns.take((tree, String::new())).await;
-        // It is never closed.
+        // The semaphore is never closed.
         let _permit = self.cuts.acquire().await;
         Ok(Some(work.await))
     }
 
-    /// Checks an upload, until nobody waits for the answer any more.
+    /// Runs `check`, and cancels it if the client disconnects.
     ///
     /// # Errors
-    /// `overloaded` while it is being checked for another request; those of the check.
+    /// Returns `overloaded` while another request is checking the upload, or the error of `check`.
     pub(super) async fn run(
         &self,
         upload: UploadId,
@@ -111,10 +115,10 @@ pub(super) fn nobody_waits() -> Failure {
     Failure::new(ErrorCode::Unavailable, "nobody waits for the answer")
 }
 
-/// Reads all that has come, and compares it with what was announced.
+/// Rereads an upload and compares its SHA-256 with `digest`.
 ///
 /// # Errors
-/// `digest_mismatch`; what the filer or the volumes say.
+/// Returns `digest_mismatch`, or any error from the filer or the volume servers.
 pub(super) async fn check_whole(
     app: &App,
     at: &Ongoing,

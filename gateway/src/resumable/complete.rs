@@ -1,4 +1,4 @@
-//! The end of an upload: what has come becomes a file.
+//! Completes an upload by publishing its data as a file.
 
 use std::sync::Arc;
 
@@ -19,25 +19,26 @@ use crate::ingest::chunk::FullChunk;
 use crate::ingest::store::{Place, chunk_of, hash_of, own_or_append_at};
 use crate::limits::UPLOAD_COMPLETED_AGAIN_MAX;
 
-/// The file of an upload.
+/// The file that an upload became.
 pub(crate) struct Completed {
     pub(crate) put: Put,
-    /// The content hash of the chunks that came, where the file has others.
+    /// The content hash of the chunks as sent, if the file was rechunked.
     pub(crate) sent: Option<ContentHash>,
 }
 
 impl Completed {
-    /// What came of an upload before, with the note that is kept of it.
+    /// Rebuilds the result of an earlier completion from the upload's stored note.
     pub(crate) fn before(put: Put, note: &str) -> Self {
         Self { put, sent: Note::of(note).sent.parse().ok() }
     }
 }
 
-/// Makes the file of an upload appear. Asked again it gives the same answer. `expected`: the content hash that the chunks are to have which came. `gone`: nobody
-/// waits for the answer any more.
+/// Publishes an upload's file. A retry returns the same result. `expected` is the required content hash of
+/// the chunks as sent. `gone` is cancelled when the client disconnects.
 ///
 /// # Errors
-/// `upload_incomplete`, naming what has not come; `digest_mismatch`; what a put of the file would be refused with. What has come stays.
+/// Returns `upload_incomplete` naming the missing data, `digest_mismatch`, or any error that a PUT of the
+/// file would get. The upload is kept.
 pub(crate) async fn complete(
     app: &Arc<App>,
     at: &Ongoing,
@@ -55,7 +56,7 @@ pub(crate) async fn complete(
         if upload.size.is_some_and(|size| size != upload.seen.bytes) {
             return Err(why_incomplete(app, at, &upload).await?);
         }
-        // The last chunk came in parts.
+        // The last chunk is still in pieces.
         if upload.piece_bytes.is_none() && u64::from(upload.seen.chunks) > upload.seen.bytes.div_ceil(CHUNK) {
             let joined = join_parts(app, at, &upload).await;
             if joined.is_err() && !has_changed(app, at, &upload).await? {
@@ -80,7 +81,7 @@ pub(crate) async fn complete(
             let tree = app.tree_of(&at.caller).await?;
             let made = Box::pin(cut.make(app, at, &upload, hash));
             match app.checks.cut((tree, at.id), gone, made).await? {
-                // Another request has had it cut, or something came meanwhile.
+                // Another request has rechunked the upload, or data arrived meanwhile.
                 None => continue,
                 Some(Err(failure))
                     if matches!(failure.code, ErrorCode::UploadConflict | ErrorCode::CopyGone) =>
@@ -97,13 +98,13 @@ pub(crate) async fn complete(
         }
         let completed = app.deps.filer.complete_upload(token(&at.caller), &upload, upload.seen, hash).await;
         match completed {
-            // Something came meanwhile, and may be something else than was checked.
+            // Data arrived meanwhile, so the upload may differ from what was verified.
             Err(failure) if failure.code == ErrorCode::UploadConflict => {}
             Err(failure) if failure.code == ErrorCode::CopyGone => {
                 let text = "the stored bytes are damaged, or are to be encrypted by now: send them again";
                 return Err(Failure::new(ErrorCode::UploadIncomplete, text));
             }
-            // Somebody else may have completed it first, with something else in it.
+            // Another request may have completed it first, with different data.
             done => return as_expected(Completed { put: done?, sent: None }, expected),
         }
     }
@@ -113,7 +114,7 @@ pub(crate) async fn complete(
     ))
 }
 
-/// Whether an upload is not any more as it was found: another request has gone on with it, or completed it.
+/// Whether another request has changed or completed the upload since it was read.
 async fn has_changed(app: &App, at: &Ongoing, upload: &Upload) -> Result<bool, Failure> {
     Ok(match at.find(app).await? {
         FoundUpload::Open(now) => now.seen != upload.seen,
@@ -121,7 +122,7 @@ async fn has_changed(app: &App, at: &Ongoing, upload: &Upload) -> Result<bool, F
     })
 }
 
-/// What an upload has become, unless that is another file than the one that was expected.
+/// Checks that a completed upload has the expected content hash.
 fn as_expected(done: Completed, expected: Option<ContentHash>) -> Result<Completed, Failure> {
     let hash = done.sent.or(done.put.entry.content_hash);
     match expected.filter(|expected| hash != Some(*expected)) {
@@ -134,7 +135,7 @@ fn as_expected(done: Completed, expected: Option<ContentHash>) -> Result<Complet
     }
 }
 
-/// The chunks of one file, or of several that become one, while its root is made.
+/// Computes a file's content hash from the chunks of one or more uploads.
 #[derive(Default)]
 pub(crate) struct List {
     root: RootBuilder,
@@ -142,8 +143,8 @@ pub(crate) struct List {
 }
 
 impl List {
-    /// Adds the chunks of an upload. Says whether they stand one behind the other from its beginning on. Of a long list no more is read once
-    /// nobody waits for it.
+    /// Adds an upload's chunks, and returns whether they cover it without gaps. Stops between pages if the
+    /// client has disconnected.
     pub(crate) async fn add(
         &mut self,
         app: &App,
@@ -169,12 +170,12 @@ impl List {
             if gone.is_cancelled() {
                 return Err(nobody_waits());
             }
-            // The filer looks the next ones up while these are hashed.
+            // Fetch the next page while hashing this one.
             (page, ()) = tokio::try_join!(told(next), self.push(page.chunks))?;
         }
     }
 
-    /// Adds chunks to the tree. A page has many thousands, and others wait for this thread.
+    /// Adds chunks to the hash tree on the blocking pool, since a page has many thousands.
     async fn push(&mut self, chunks: Vec<Chunk>) -> Result<(), Failure> {
         let mut root = std::mem::take(&mut self.root);
         let pushed = tokio::task::spawn_blocking(move || {
@@ -186,7 +187,7 @@ impl List {
         Ok(())
     }
 
-    /// That of the file: of one chunk its own, of several that of the root.
+    /// Returns the file's content hash: that of its only chunk, or else the root hash.
     pub(crate) fn content_hash(self) -> ContentHash {
         match (self.first, self.root.chunk_count()) {
             (Some(only), 1) => only.hash,
@@ -195,14 +196,14 @@ impl List {
     }
 }
 
-/// Stores the parts of the last chunk as one.
+/// Merges the pieces of the last chunk into one chunk.
 async fn join_parts(app: &App, at: &Ongoing, upload: &Upload) -> Result<(), Failure> {
     let buffer = last_chunk(app, &at.caller, upload).await?;
     let (data, share) = buffer.whole().await.map_err(no_room)?;
     let mut full = FullChunk::new(data.into(), Some(share), None);
     let session = app.deps.filer.session().await?;
     let chunk = chunk_of(hash_of(&full.data).await?, &full.data)?;
-    // It takes the place of bytes that count already.
+    // The chunk replaces bytes that already count against the quota.
     let place = Place::beside(path_of(upload), 0);
     let reference = own_or_append_at(app, &at.caller, (chunk, place), &mut full).await?;
     let had = upload.seen.bytes;
@@ -210,10 +211,10 @@ async fn join_parts(app: &App, at: &Ongoing, upload: &Upload) -> Result<(), Fail
     give(app, (&at.caller, &session), target, (reference, &mut full)).await
 }
 
-/// Makes one file of several uploads that are whole.
+/// Concatenates fully received uploads into one file.
 ///
 /// # Errors
-/// As [`complete`].
+/// See [`complete`].
 pub(crate) async fn join(
     app: &App,
     parts: &[Ongoing],

@@ -1,7 +1,8 @@
-//! Uploads of which a file is made that is cut where its content says so.
+//! Rechunks an upload whose destination uses content-defined chunking.
 //!
-//! Their chunks came as clients cut them, in any order. So all of it is read once more when it is complete, and stored as other chunks, but for those that the tenant has
-//! already. One command makes a file of these and gives up what came. Whatever breaks off before leaves the upload as it is.
+//! An upload's chunks have the client's boundaries and arrive in any order. At completion, the data is reread
+//! and stored as new chunks, except those that the tenant already has. One command then publishes the file
+//! and discards the upload. A failure before that leaves the upload intact.
 
 use std::sync::Arc;
 
@@ -26,22 +27,22 @@ use crate::ingest::large::Gathering;
 use crate::limits::CUT_ANEW_BYTES_MAX;
 use crate::memory::rate::RateLimits;
 
-/// A file that is to be cut anew.
+/// A pending rechunking of an upload.
 pub(super) struct Cut {
     cutter: Cutter,
     session: Arc<Session>,
 }
 
-/// Whether a failure says that there is no room for a file beside what came of it: then it stays as that is.
+/// Whether quota or disks cannot hold the file alongside the upload. The file then keeps its original chunks.
 pub(super) fn has_no_room(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::QuotaExceeded | ErrorCode::StorageFull)
 }
 
 impl Cut {
-    /// How the file of an upload is to be cut, where that is not as it came.
+    /// Prepares to rechunk an upload, or returns `None` if it keeps its original chunks.
     ///
     /// # Errors
-    /// What a put of the file would be refused with.
+    /// Returns any error that a PUT of the file would get.
     pub(super) async fn of(app: &App, at: &Ongoing, upload: &Upload) -> Result<Option<Self>, Failure> {
         let bytes = upload.seen.bytes;
         let may_be_cut = (CUT_BYTES_MIN as u64 + 1..=CUT_ANEW_BYTES_MAX).contains(&bytes);
@@ -64,11 +65,12 @@ impl Cut {
         }
     }
 
-    /// Reads an upload, stores it anew, and makes its file appear. `sent`: the content hash of the chunks that came. To be run in a task of its own: whoever waits
-    /// for the answer may go away, and finds the file when he asks again.
+    /// Rereads and rechunks an upload, then publishes its file. `sent` is the content hash of the original
+    /// chunks. Must run in its own task, so that a client that disconnects finds the file when it retries.
     ///
     /// # Errors
-    /// `digest_mismatch`; `upload_conflict` where something came meanwhile; what the filer or the volumes say.
+    /// Returns `digest_mismatch`, `upload_conflict` if data arrived meanwhile, or any error from the filer or
+    /// the volume servers.
     pub(super) async fn make(
         self,
         app: &Arc<App>,
@@ -97,7 +99,7 @@ impl Cut {
         chunker.cut_by(self.cutter);
         let storing = async {
             let stored = gathering.run(manifest, &mut chunker).await;
-            // Nobody takes what is still read.
+            // Dropping the chunker stops the reader.
             drop(chunker);
             stored
         };
@@ -107,7 +109,7 @@ impl Cut {
             read
         };
         let (read, stored) = tokio::join!(reading, storing);
-        // Where the body ended too early, that is why.
+        // Prefer the read error, which explains a truncated body.
         let mut outcome = stored.map_err(|failure| read.err().unwrap_or(failure))?;
         let note = Note { sent: sent.to_string(), ..Note::of(&upload.note) }.to_text();
         let put = match outcome.content(manifest) {
@@ -123,7 +125,8 @@ impl Cut {
     }
 }
 
-/// What has come of an upload, unless another gateway was faster, and had something else in it.
+/// Checks that the file has the expected content. Another gateway may have completed the upload first with
+/// different data.
 fn with_content(put: Put, hash: ContentHash) -> Result<Put, Failure> {
     match put.entry.content_hash == Some(hash) {
         true => Ok(put),
@@ -131,7 +134,7 @@ fn with_content(put: Put, hash: ContentHash) -> Result<Put, Failure> {
     }
 }
 
-/// What comes from volumes may take as long as they do.
+/// Body rules for data read from volume servers, which is limited only by the RPC timeout.
 fn rules(app: &App) -> BodyRules {
     let rate = RateLimits { bytes_per_s_min: 1, window: RPC_BULK_TIMEOUT };
     let stopping = app.stopping.clone();

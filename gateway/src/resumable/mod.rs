@@ -1,5 +1,5 @@
-//! Uploads that take several requests, whatever they are spoken of in: what has come is known by the filer alone, so any gateway goes on with
-//! them.
+//! Resumable uploads, independent of the protocol. Only the filer holds an upload's state, so any gateway can
+//! continue it.
 
 pub(crate) mod append;
 pub(crate) mod check;
@@ -19,52 +19,53 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::ingest::behind::behind;
 
-/// Bytes of a chunk of a file.
+/// Size of a full chunk in bytes.
 pub(crate) const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
 
-/// What a gateway has the filer keep with an upload.
+/// Gateway data that the filer stores with an upload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
-    /// The path that was asked for, with what names the tree in front. A link in it may have led elsewhere.
+    /// The requested path, with its tree prefix. A link may have resolved it to another path.
     pub(crate) path: String,
-    /// `Upload-Metadata` of tus.
+    /// The tus `Upload-Metadata` header.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) metadata: String,
-    /// `Upload-Concat` of tus.
+    /// The tus `Upload-Concat` header.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) concat: String,
-    /// The content hash of the chunks that came, where the file has others.
+    /// The content hash of the chunks as sent, if the file was rechunked.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) sent: String,
 }
 
 impl Note {
-    /// Reads what [`Note::to_text`] wrote.
+    /// The inverse of [`Note::to_text`].
     pub(crate) fn of(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    /// As it is kept.
+    /// Serialises the note for storage.
     pub(crate) fn to_text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 }
 
-/// An upload as a URL names it.
+/// A handle to an upload, as identified in a URL.
 #[derive(Clone, Copy)]
 pub(crate) struct Ongoing {
     pub(crate) id: UploadId,
-    /// Whoever calls, in the tree in which the file is to stand.
+    /// The caller, switched to the destination's tree.
     pub(crate) caller: Authenticated,
-    /// Who has begun it, where it is named to those who manage the tree: they may give it up, and nothing else.
+    /// The principal that started the upload, in handles given to the tree's managers. They may only abort
+    /// it.
     pub(crate) begun_by: Option<PrincipalId>,
 }
 
 impl Ongoing {
-    /// Reads what [`Ongoing::name`] wrote.
+    /// The inverse of [`Ongoing::name`].
     ///
     /// # Errors
-    /// `not_found` for what names no upload.
+    /// Returns `not_found` for a malformed name.
     pub(crate) fn parse(caller: Authenticated, name: &str) -> Result<Self, Failure> {
         let unknown = || Failure::new(ErrorCode::NotFound, "there is no such upload");
         let (name, by) = name.split_once('-').map_or((name, None), |(name, by)| (name, Some(by)));
@@ -82,42 +83,44 @@ impl Ongoing {
         }
     }
 
-    /// The same for whoever has a good token: others learn nothing of what they send.
+    /// Like `parse`, but verifies the token first, so that an unauthenticated caller learns nothing about its
+    /// request.
     ///
     /// # Errors
-    /// As [`Ongoing::parse`]; `unauthenticated`.
+    /// Returns `unauthenticated`. See also [`Ongoing::parse`].
     pub(crate) async fn named(app: &App, caller: Authenticated, name: &str) -> Result<Self, Failure> {
         app.whoami(&caller).await?;
         Self::parse(caller, name)
     }
 
-    /// Its id, and behind it the tree, where that is not the caller's own.
+    /// Formats the name used in URLs: the ID, the tree if it is not the caller's own, and `begun_by` if it is
+    /// set.
     pub(crate) fn name(&self) -> String {
         let tree = self.caller.tree().map(|tree| hex::encode(tree.as_bytes())).unwrap_or_default();
         let begun_by = self.begun_by.map(|id| format!("-{}", hex::encode(id.as_bytes()))).unwrap_or_default();
         hex::encode(self.id.as_bytes()) + &tree + &begun_by
     }
 
-    /// Gives it up.
+    /// Aborts the upload.
     ///
     /// # Errors
-    /// As [`Ongoing::open`].
+    /// See [`Ongoing::open`].
     pub(crate) async fn abort(&self, app: &App) -> Result<(), Failure> {
         app.deps.filer.abort_upload(token(&self.caller), self.id, self.begun_by).await
     }
 
-    /// How it is.
+    /// Fetches the upload's state.
     ///
     /// # Errors
-    /// `not_found`, also for what is somebody else's.
+    /// Returns `not_found`, also for another principal's upload.
     pub(crate) async fn find(&self, app: &App) -> Result<FoundUpload, Failure> {
         app.deps.filer.upload(token(&self.caller), self.id).await
     }
 
-    /// The same of one that is under way.
+    /// Fetches an upload that is still in progress.
     ///
     /// # Errors
-    /// `upload_conflict` where it is complete.
+    /// Returns `upload_conflict` if it is complete.
     pub(crate) async fn open(&self, app: &App) -> Result<Upload, Failure> {
         match self.find(app).await? {
             FoundUpload::Open(upload) => Ok(upload),
@@ -130,20 +133,17 @@ fn is_complete() -> Failure {
     Failure::new(ErrorCode::UploadConflict, "the upload is complete: it takes nothing more")
 }
 
-/// The list in which the chunks of an upload stand.
+/// The manifest that holds an upload's chunks.
 fn manifest_of(upload: &Upload) -> ManifestId {
     ManifestId(upload.id.0)
 }
 
-/// Where its file is to stand, if that is known yet.
+/// The destination path, if the upload has one.
 fn path_of(upload: &Upload) -> Option<&str> {
     Some(upload.path.as_str()).filter(|path| !path.is_empty())
 }
 
-/// Begins an upload; with a link in its path where that leads.
-///
-/// # Errors
-/// What the filer says.
+/// Starts an upload, following a link in its path.
 pub(crate) async fn begin(app: &App, caller: Authenticated, new: NewUpload) -> Result<Ongoing, Failure> {
     let id = new.id;
     let (begun, caller) = match app.deps.filer.begin_upload(token(&caller), new.clone()).await {
@@ -154,6 +154,6 @@ pub(crate) async fn begin(app: &App, caller: Authenticated, new: NewUpload) -> R
         }
         begun => (begun?, caller),
     };
-    // Another one where the same request had begun it before.
+    // An idempotent retry gets the ID of the original upload.
     Ok(Ongoing { id: begun.unwrap_or(id), caller, begun_by: None })
 }

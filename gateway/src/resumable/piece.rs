@@ -1,4 +1,4 @@
-//! One piece of an upload, of whatever number.
+//! Receives one numbered chunk (a piece) of an upload.
 
 use std::sync::Arc;
 
@@ -16,10 +16,11 @@ use crate::ingest::chunk::Chunker;
 use crate::ingest::digest::Digest;
 use crate::ingest::large::{Gathering, counted};
 
-/// Where a piece begins in the file, and how many bytes it has: exactly so many where the size of the whole is known, else at most.
+/// Returns a piece's offset in the file and its length. The length is exact if the total size is known, and
+/// otherwise a maximum.
 ///
 /// # Errors
-/// `invalid_argument` where the upload has no such piece.
+/// Returns `invalid_argument` if the number is out of range, and `upload_conflict` for a sequential upload.
 pub(crate) fn place_of(upload: &Upload, number: u64) -> Result<(u64, u64), Failure> {
     let Some(piece) = upload.piece_bytes.map(u64::from) else {
         let text = "this upload comes in order, and has no chunks with numbers: see docs/uploads.md";
@@ -35,10 +36,10 @@ pub(crate) fn place_of(upload: &Upload, number: u64) -> Result<(u64, u64), Failu
     }
 }
 
-/// Says how many bytes came in the place of others that were expected.
+/// Checks a piece's `length` against the expected length `most`.
 ///
 /// # Errors
-/// `invalid_argument` where that are not the right number.
+/// Returns `invalid_argument` on a mismatch.
 pub(crate) fn check_length(upload: &Upload, (length, most): (u64, u64)) -> Result<(), Failure> {
     if length == most || (upload.size.is_none() && (1..most).contains(&length)) {
         return Ok(());
@@ -47,7 +48,7 @@ pub(crate) fn check_length(upload: &Upload, (length, most): (u64, u64)) -> Resul
     Err(Failure::new(ErrorCode::InvalidArgument, text))
 }
 
-/// Receives a body, and gives it to an upload as a whole. To be run in a task of its own, as [`Gathering::run`].
+/// Receives a body and adds it to an upload atomically. Must run in its own task, like [`Gathering::run`].
 pub(super) async fn receive<B>(
     gathering: Gathering,
     chunker: &mut Chunker<B>,
@@ -74,10 +75,10 @@ where
     taken
 }
 
-/// Receives the piece that begins at `offset`, of at most `most` bytes.
+/// Receives the piece at `offset`, which has at most `most` bytes.
 ///
 /// # Errors
-/// What the body, the volumes or the filer say: nothing of it is taken then, and what was there stays.
+/// Returns any error from the body, the volume servers or the filer. The upload is then unchanged.
 pub(crate) async fn take<B>(
     app: &Arc<App>,
     (at, upload): (&Ongoing, &Upload),

@@ -1,4 +1,4 @@
-//! Which pieces of an upload have come, as people and programs are told.
+//! Reports which pieces of an upload have been received.
 
 use hay_client::filer::{Upload, UploadRun};
 use hay_common::error::{ErrorCode, Failure};
@@ -6,18 +6,18 @@ use hay_common::error::{ErrorCode, Failure};
 use super::Ongoing;
 use crate::app::{App, token};
 
-/// Ranges that an error names.
+/// Maximum ranges listed in an error message.
 const NAMED_MAX: usize = 16;
 
-/// Pieces one behind the other: the numbers of the first and of the last.
+/// An inclusive range of piece numbers.
 pub(crate) type Range = (u64, u64);
 
-/// The pieces that lie in a run of chunks.
+/// Returns the pieces that a run of chunks covers.
 fn pieces(run: &UploadRun, piece_bytes: u64) -> Range {
     (run.offset / piece_bytes, (run.offset + run.bytes).saturating_sub(1) / piece_bytes)
 }
 
-/// Adds a range behind others.
+/// Appends a range, merging it with the last one if they touch.
 fn push(ranges: &mut Vec<Range>, (first, last): Range) {
     match ranges.last_mut() {
         Some(before) if before.1 + 1 >= first => before.1 = last,
@@ -25,10 +25,8 @@ fn push(ranges: &mut Vec<Range>, (first, last): Range) {
     }
 }
 
-/// The pieces that have come, from chunk `from` on, in at most `max` ranges; and from which chunk on there may be more.
-///
-/// # Errors
-/// What the filer says.
+/// Returns up to `max` ranges of received pieces, starting at chunk `from`, and the chunk at which to
+/// continue if there are more.
 pub(crate) async fn received(
     app: &App,
     at: &Ongoing,
@@ -55,7 +53,7 @@ pub(crate) async fn received(
     }
 }
 
-/// The pieces between those that have come, up to `count` of them all.
+/// Returns the ranges missing from `received`, out of `count` pieces.
 pub(crate) fn missing(received: &[Range], count: u64) -> Vec<Range> {
     let (mut next, mut missing) = (0, Vec::new());
     for (first, last) in received {
@@ -70,7 +68,7 @@ pub(crate) fn missing(received: &[Range], count: u64) -> Vec<Range> {
     missing
 }
 
-/// Ranges for people, as in `0, 2 to 7`.
+/// Formats ranges for an error message, as in `0, 2 to 7`.
 fn named(ranges: &[Range]) -> String {
     let name =
         |(first, last): &Range| if first == last { first.to_string() } else { format!("{first} to {last}") };
@@ -78,10 +76,10 @@ fn named(ranges: &[Range]) -> String {
     names.join(", ") + if ranges.len() > NAMED_MAX { " and others" } else { "" }
 }
 
-/// Why an upload is not complete.
+/// Builds the error that explains what an upload is missing.
 ///
 /// # Errors
-/// Where that can't be found out.
+/// Fails if the received ranges cannot be fetched.
 pub(crate) async fn why_incomplete(app: &App, at: &Ongoing, upload: &Upload) -> Result<Failure, Failure> {
     let bytes = upload.seen.bytes;
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from) else {

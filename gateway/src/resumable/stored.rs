@@ -1,4 +1,4 @@
-//! What an upload has, read back; and chunks on their way to it.
+//! Adds stored chunks to an upload, and reads its data back.
 
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ use crate::ingest::store::relied_on;
 use crate::memory::buffer::{BufferLoss, ChunkBuffer};
 use crate::memory::downloads::tied;
 
-/// Where in an upload chunks are to go.
+/// The position in an upload at which chunks are added.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Target {
     pub(super) upload: UploadId,
-    /// Where they begin in the file.
+    /// Offset in the file.
     pub(super) offset: u64,
-    /// How many bytes had come of one that comes in order.
+    /// For a sequential upload, the size that it must currently have.
     pub(super) behind: Option<u64>,
 }
 
@@ -38,10 +38,10 @@ impl Target {
     }
 }
 
-/// Gives an upload a chunk that is stored. Where the copy that it relies on is gone meanwhile, the bytes are still here.
+/// Adds a stored chunk to an upload. If its copy has disappeared, appends the chunk again and retries.
 ///
 /// # Errors
-/// What the last try said.
+/// Returns the error of the last attempt.
 pub(super) async fn give(
     app: &App,
     (caller, session): (&Authenticated, &Arc<Session>),
@@ -55,12 +55,12 @@ pub(super) async fn give(
     relied_on(app, stored, give).await
 }
 
-/// What an upload has, for reading it.
+/// Returns an upload's data as a download source.
 pub(crate) fn source_of(upload: &Upload) -> Source {
     Source { path: String::new(), content_hash: None, manifest: Some(manifest_of(upload)) }
 }
 
-/// Reads a whole chunk of an upload.
+/// Returns a reader for one whole chunk of an upload.
 pub(super) fn reader<'a>(
     app: &'a App,
     caller: &'a Authenticated,
@@ -71,10 +71,10 @@ pub(super) fn reader<'a>(
     Reader::new(app, caller, source, Wanted { located, start: 0, end })
 }
 
-/// The next part of what is read. It is counted in what downloads may have until it is dropped.
+/// Reads the next part. It is charged to the download budget until it is dropped.
 ///
 /// # Errors
-/// What the last try said.
+/// Returns the error of the last attempt.
 pub(crate) async fn next_part(app: &App, reader: &mut Reader<'_>) -> Result<Option<Bytes>, Failure> {
     if reader.left() == 0 {
         return Ok(None);
@@ -83,12 +83,15 @@ pub(crate) async fn next_part(app: &App, reader: &mut Reader<'_>) -> Result<Opti
     Ok(reader.next().await?.map(|part| tied(part, room)))
 }
 
-/// Reads all that has come of an upload, in the order of the file. Ends early when nobody takes it. `anew`: it is to be stored anew. Then the parts are
-/// copies, so that nobody who waits for an upload's memory holds that of a download, and no chunk ends that has not its hash: what is wrong would have a
-/// right one afterwards.
+/// Sends all of an upload's data to `parts` in file order, and stops early if the receiver is dropped.
+///
+/// Set `anew` if the data will be stored again. Parts are then copied, so that a task waiting for upload
+/// memory holds no download memory. Each chunk's hash is also verified before its last part is sent, because
+/// corrupt data would otherwise get a valid new hash.
 ///
 /// # Errors
-/// What the filer or the volumes say; `upload_conflict` where it was changed; `unavailable` when the server is being stopped; `corrupt`.
+/// Returns `upload_conflict` if the upload changed, `unavailable` during shutdown, `corrupt`, or any error
+/// from the filer or the volume servers.
 pub(super) async fn read_all(
     app: &App,
     (at, upload): (&Ongoing, &Upload),
@@ -132,10 +135,10 @@ pub(super) async fn read_all(
     Ok(())
 }
 
-/// The last chunk of an upload that comes in order, where it is not full: its parts are put together in a buffer.
+/// Reads the pieces of a sequential upload's partial last chunk into one buffer.
 ///
 /// # Errors
-/// Where there is no memory for it, or it can't be read.
+/// Fails if there is no memory for the chunk or it cannot be read.
 pub(super) async fn last_chunk(
     app: &App,
     caller: &Authenticated,
@@ -143,7 +146,7 @@ pub(super) async fn last_chunk(
 ) -> Result<ChunkBuffer, Failure> {
     let (full, bytes) = (upload.seen.bytes / CHUNK, (upload.seen.bytes % CHUNK) as usize);
     let mut buffer = ChunkBuffer::new(&app.uploads);
-    // All of it before anything is read: whoever holds a download's memory never waits for this one.
+    // Reserve everything first, because a task that holds download memory must never wait for upload memory.
     buffer.reserve(bytes).await.map_err(no_room)?;
     let count = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
     let first = u32::try_from(full).unwrap_or(u32::MAX);
@@ -161,7 +164,7 @@ pub(super) async fn last_chunk(
     }
 }
 
-/// How a client is told that there was no memory.
+/// Converts the loss of a buffer into the client's error.
 pub(crate) fn no_room(loss: BufferLoss) -> Failure {
     match loss {
         BufferLoss::AsideLost => BodyFault::AsideLost.into(),

@@ -49,7 +49,8 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/volumes", "listVolumes", Who::Administrator).to(run!(call => volumes(call.app, &call.caller, call.query())))
             .answers::<VolumesPageJson>(200)
             .about("Lists volumes, sorted by ID.")
-            .query([AFTER, LIMIT, Parameter::flag("lacking", "Lists only sealed volumes that are under-replicated or have divergent replicas.")]),
+            .query([AFTER, LIMIT, Parameter::flag("lacking", "Lists only sealed volumes that are \
+                under-replicated or have divergent replicas.")]),
         Operation::get("/api/nfs/volumes/{volume}", "getVolume", Who::Administrator).to(run!(call => volume(call.app, &call.caller, call.names.0)))
             .answers::<VolumeJson>(200)
             .about("Returns a volume.")
@@ -60,8 +61,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .query([
                 DRY_RUN,
                 Parameter::flag("give_up", "Cancels the repair in progress instead."),
-                Parameter::text("without", "ID or address of a permanently lost volume server. Its replica is \
-                    abandoned, even if it may have held unique data."),
+                Parameter::text("without", "ID or address of a permanently lost volume server. Its replica \
+                    is abandoned, even if it may have held unique data."),
             ])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         members("/api/nfs/masters/add", "addMaster", master, run!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Add), call.query())))

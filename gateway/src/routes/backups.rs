@@ -57,7 +57,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::post("/api/nfs/backups/{id}/volumes", "storeBackup", Who::Administrator)
             .to(run!(call => store(call.app, &call.caller, (call.names.0, call.query()))))
             .answers::<StoredPartJson>(200)
-            .about("Stores one part of a backup in a volume. A final call without `part` stores its descriptor.")
+            .about("Stores a part of a backup in a volume. A final call without `part` stores a descriptor.")
             .query([Parameter::number("part", (1, u32::MAX as usize), "Number of the 1 MiB part, from 1.")])
             .fails([ErrorCode::NotFound, ErrorCode::KeyUnavailable]),
     ]

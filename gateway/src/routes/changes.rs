@@ -33,7 +33,8 @@ pub(super) fn calls() -> Vec<Operation> {
                 Parameter::text("after", "A previous `next`, a change's `cursor`, or `oldest` for all \
                     retained changes. Default: start now."),
                 Parameter::text("prefix", "Selects changes by path prefix."),
-                Parameter::number("wait", (0, CHANGES_WAIT_MAX.as_secs() as usize), "Seconds to wait for a change if none is ready."),
+                Parameter::number("wait", (0, CHANGES_WAIT_MAX.as_secs() as usize), "Seconds to wait for \
+                    a change if none is ready."),
                 LIMIT,
             ])
             .fails([ErrorCode::ChangesGone, ErrorCode::Overloaded]),

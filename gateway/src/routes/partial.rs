@@ -65,7 +65,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => append(call.app, call.caller, call.names.0, call.ask)))
             .takes_bytes(PARTIAL)
             .gives_nothing(204)
-            .about("Appends to an upload. With `Upload-Complete: ?1`, publishes the file and responds like a PUT.")
+            .about("Appends to an upload. With `Upload-Complete: ?1`, publishes the file and responds \
+                like a PUT.")
             .headers(SAID)
             .headers([Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required()])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])

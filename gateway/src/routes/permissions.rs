@@ -46,7 +46,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::delete("/api/nfs/permissions", "revokePermission", Who::Owner)
             .to(run!(call => revoke(call.app, call.caller, &call.ask.head)))
             .gives_nothing(204)
-            .about("Revokes a grant. Without `permission`, revokes all the grantee's permissions on the path.")
+            .about("Revokes a grant, or without `permission` all the grantee's grants on the path.")
             .query([path.required(), to.required(), principal, permission])
             .once(),
         Operation::get("/api/nfs/permissions/check", "checkPermission", Who::Viewer)

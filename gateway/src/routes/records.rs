@@ -59,7 +59,7 @@ struct ComparedVolumeJson {
 struct UnreadJson {
     hash: String,
     volume: VolumeId,
-    /// Whether no other copy remains.
+    /// Whether every replica reports the copy as missing or corrupt.
     lost: bool,
     problem: String,
 }

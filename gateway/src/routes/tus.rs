@@ -65,7 +65,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .headers([
                 Parameter::text("Upload-Length", "File size in bytes."),
                 Parameter::text("Upload-Defer-Length", "`1` if the size will be given later."),
-                Parameter::text("Upload-Metadata", "Comma-separated pairs of a key and a Base64 value.").required(),
+                Parameter::text("Upload-Metadata", "Comma-separated keys with Base64 values.").required(),
                 Parameter::text("Upload-Concat", "`partial`, or `final;` followed by the URLs of the parts."),
             ])
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::QuotaExceeded])
@@ -84,7 +84,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .headers(SAID)
             .headers([
                 Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required(),
-                Parameter::text("Upload-Checksum", "`sha1` or `sha256`, a space, and the body's digest in Base64."),
+                Parameter::text("Upload-Checksum", "`sha1` or `sha256`, then the body's Base64 digest."),
             ])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])
             .label(RouteLabel::Put),

@@ -74,7 +74,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .gives_nothing(204)
             .about("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
             .headers([
-                Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 of the chunk. A mismatch is rejected."),
+                Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 that the chunk must have."),
                 Parameter::text("Content-Digest", "SHA-256 of the chunk in the form `sha-256=:BASE64:`."),
             ])
             .fails([
@@ -128,7 +128,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .answers::<UploadsPageJson>(200)
             .about("Lists uploads in progress: the caller's own, or all uploads into a tree.")
             .query([
-                Parameter::flag("all", "Lists all callers' uploads into the tree, so a manager can abort them."),
+                Parameter::flag("all", "Lists all callers' uploads into the tree (managers only)."),
                 Parameter::text("path", "Selects the tree that contains this path, such as `/tenant:NAME/`."),
                 AFTER,
                 LIMIT,

@@ -70,7 +70,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .about("Lists the contents that a tenant has received or given through shares.")
             .query([
                 TENANT,
-                Parameter::flag("to_others", "Lists contents given to other tenants instead of those received."),
+                Parameter::flag("to_others", "Lists contents given to other tenants instead."),
                 Parameter::text("hash", "Checks only the content with this SHA-256."),
                 AFTER,
                 LIMIT,

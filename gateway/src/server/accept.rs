@@ -1,4 +1,4 @@
-//! The listener: connections up to a limit, each with its time-outs, and an end that lets what is in flight finish.
+//! The accept loop: connection limit, timeouts and graceful shutdown.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use crate::app::App;
 use crate::ingest::body::STOPPING_PATIENCE;
 use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_WRITE_STALL, HTTP2_STREAM_WINDOW_BYTES, HTTP2_STREAMS_MAX};
 
-/// The pause after a failed accept: usually the process is out of file descriptors.
+/// Pause after a failed accept, which usually means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often a connection is looked at for a stalled client.
+/// Interval at which a connection is checked for a stalled client.
 const STALL_LOOK: Duration = Duration::from_secs(15);
-/// The same while the server is being stopped.
+/// The same interval during shutdown.
 const STOPPING_LOOK: Duration = Duration::from_millis(500);
 
-/// Serves until `shutdown`, then waits up to the grace for what is in flight.
+/// Serves until `shutdown`, then waits up to the grace period for requests in flight.
 pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: CancellationToken) {
     let places = Places::new(app.config.connections_max);
     let builder = Arc::new(builder(app.config.header_timeout));
@@ -60,9 +60,9 @@ pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: Cancella
 
 fn builder(header_timeout: Duration) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // Without a header_read_timeout of its own an idle connection would stay for ever.
+    // Without this timeout, an idle connection would stay open forever.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(header_timeout);
-    // Also the most that one connection buffers of a body; more than its 100 headers hyper refuses by itself.
+    // This also caps the body data that a connection buffers. hyper itself rejects more than 100 headers.
     builder.http1().max_buf_size(HTTP_HEADER_BYTES_MAX);
     builder
         .http2()
@@ -78,9 +78,9 @@ fn builder(header_timeout: Duration) -> auto::Builder<TokioExecutor> {
 
 enum Idleness {
     Fine,
-    /// No request for long.
+    /// No request within the idle timeout.
     Rested,
-    /// No request ever: hyper has no timer of its own until it knows the version of HTTP.
+    /// No request was ever received. hyper starts no timer until it knows the HTTP version.
     NeverUsed,
 }
 
@@ -103,7 +103,7 @@ async fn connection(
     shutdown: CancellationToken,
 ) {
     app.meters.connections.increment(1.0);
-    // Small answers must not wait for the client's acknowledgements.
+    // Small responses must not wait for the client's TCP acknowledgements.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "TCP_NODELAY could not be set");
     }
@@ -111,7 +111,8 @@ async fn connection(
     let io = TokioIo::new(Watched::new(stream, watch.clone(), Arc::clone(&usage)));
     let service = service_fn({
         let (app, usage) = (Arc::clone(&app), Arc::clone(&usage));
-        // The connection has room for what answers a request all the time: boxed, an idle one takes little.
+        // The connection always reserves space for the handler's future. Boxing it keeps idle connections
+        // small.
         move |request| Box::pin(serve(Arc::clone(&app), usage.begin(), request))
     });
     let mut served = pin!(builder.serve_connection(io, service));
@@ -126,7 +127,7 @@ async fn connection(
             }
             () = usage.wanted(), if !ending => match usage.idle_for().is_zero() {
                 true => {}
-                // As below.
+                // Shut down gracefully first, as for an idle connection below.
                 false if usage.had_requests() && !leaving => {
                     leaving = true;
                     served.as_mut().graceful_shutdown();
@@ -141,7 +142,7 @@ async fn connection(
                 }
                 match idleness(&app, &usage) {
                     Idleness::Fine => leaving = false,
-                    // HTTP/2 says goodbye first: a request may be under way.
+                    // On HTTP/2, send GOAWAY first, because a request may already be in transit.
                     Idleness::Rested if !leaving => {
                         leaving = true;
                         served.as_mut().graceful_shutdown();

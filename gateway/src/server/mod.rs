@@ -1,4 +1,4 @@
-//! Connections: accepted, served, ended.
+//! The HTTP server: accepts, serves and closes connections.
 
 pub(crate) mod accept;
 pub(crate) mod places;

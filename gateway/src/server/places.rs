@@ -1,5 +1,5 @@
-//! Places for connections. When all are taken, those that have rested longest give theirs to who comes: whoever holds connections open without
-//! using them keeps nobody out.
+//! The connection limit. At the limit, the longest idle connections are evicted for new ones, so idle
+//! connections cannot lock other clients out.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,16 +12,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::usage::Usage;
 use crate::limits::{HTTP_PLACES_CLEARED, HTTP_REST_MIN};
 
-/// Who waits for a place looks again this often whether somebody rests.
+/// Interval at which a waiting connection rechecks for idle ones.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// All places of a listener.
+/// A listener's connection permits.
 pub(crate) struct Places {
     free: Arc<Semaphore>,
     taken: Mutex<BTreeMap<u64, Arc<Usage>>>,
 }
 
-/// The place of one connection, until it is dropped.
+/// The permit of one connection, released on drop.
 pub(crate) struct Place {
     places: Arc<Places>,
     number: u64,
@@ -35,21 +35,22 @@ impl Drop for Place {
 }
 
 impl Places {
-    /// So many.
+    /// Allows `count` connections.
     pub(crate) fn new(count: usize) -> Arc<Self> {
         Arc::new(Self { free: Arc::new(Semaphore::new(count)), taken: Mutex::default() })
     }
 
-    /// A place for a connection; somebody else's where none is free, and none before somebody rests where all are at work.
+    /// Takes a permit for a connection. If none is free, evicts idle connections, or waits while all are
+    /// busy.
     pub(crate) async fn take(self: &Arc<Self>, usage: &Arc<Usage>) -> Place {
         loop {
             if self.free.available_permits() == 0 {
                 self.clear();
             }
             let permit = tokio::time::timeout(LOOK_AGAIN, Arc::clone(&self.free).acquire_owned()).await;
-            // It is never closed.
+            // The semaphore is never closed.
             let Ok(Ok(permit)) = permit else { continue };
-            // Nothing was read while it waited: it is not to give way to the next at once.
+            // Nothing was read during the wait, so restart the idle time to avoid an immediate eviction.
             usage.rest();
             let mut taken = self.taken.lock();
             let number = taken.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -58,7 +59,7 @@ impl Places {
         }
     }
 
-    /// Asks those for their places that have rested longest.
+    /// Asks the longest idle connections to close.
     fn clear(&self) {
         let taken = self.taken.lock();
         let all = taken.values().map(|usage| (usage.idle_for(), usage));

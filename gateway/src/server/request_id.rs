@@ -1,14 +1,14 @@
-//! The id that follows a request through logs and inner calls.
+//! The ID that identifies a request in logs and internal calls.
 
 use hay_common::random::Random;
 use hay_proto::rpc::RequestId;
 use http::HeaderMap;
 
-/// Carries the id, both ways.
+/// The header that carries the ID, in both requests and responses.
 pub(crate) const REQUEST_ID: &str = "x-request-id";
 
-/// The client's own id where it is one of ours in form, else a new one: nothing a client writes gets into logs
-/// unchecked.
+/// Returns the client's ID if it is well-formed, otherwise a new one. Unvalidated client input thus never
+/// reaches the logs as an ID.
 pub(crate) fn request_id(headers: &HeaderMap, random: &dyn Random) -> RequestId {
     let given = headers.get(REQUEST_ID).and_then(|v| v.to_str().ok()).and_then(|t| t.parse().ok());
     given.unwrap_or_else(|| RequestId::from_random(random))

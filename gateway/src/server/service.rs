@@ -1,4 +1,5 @@
-//! Around every request: admission, its id, its span, its meters, and what every answer carries.
+//! Wraps every request with admission control, an ID, a tracing span, metrics and the common response
+//! headers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use crate::reply::{Refusal, Reply};
 use crate::request::unread::RequestBody;
 use crate::{grpc, routes};
 
-/// Marks a request that has a place among the uploads, and not among the requests in work.
+/// Marks a request that holds an upload permit instead of a request permit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Receives;
 
-/// Answers one request. Never fails: what goes wrong is an answer.
+/// Serves one request. Never fails, because errors become responses.
 pub(crate) async fn serve(
     app: Arc<App>,
     in_work: InWork,
@@ -34,7 +35,7 @@ pub(crate) async fn serve(
     let is_head = request.method() == Method::HEAD;
     let without = if grpc::is_call(&request) { RouteLabel::Admin } else { RouteLabel::Refused };
     let label = routes::label(request.method(), request.uri().path()).unwrap_or(without);
-    // Health is asked when there is much to do above all.
+    // Health checks are always admitted, since they matter most under load.
     let always = label == RouteLabel::Operations;
     let context = RequestContext::new(id);
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
@@ -75,7 +76,7 @@ async fn admitted(
     if let Err(refusal) = check_headers(request.headers()).and_then(|()| check_message(&request)) {
         return refusal.into_reply();
     }
-    // Uploads are in work once their bodies are here: until then it is the client who takes the time.
+    // An upload takes a request permit only once its body has arrived. Until then, the client sets the pace.
     let places = if receives { &app.bodies } else { &app.requests };
     if receives {
         request.extensions_mut().insert(Receives);
@@ -94,7 +95,7 @@ async fn admitted(
     };
     let answered = routes::answer(app, in_work, permit.clone(), request);
     let mut reply = context.scope(answered).instrument(span).await;
-    // In work until the last byte is on its way.
+    // Hold the permit until the last byte has been handed to the connection.
     reply.body_mut().keep(permit);
     reply
 }
@@ -111,8 +112,8 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Refusal> {
         .closing())
 }
 
-/// What hyper lets pass although HTTP/1.1 does not: a request for no host or for several (RFC 9112, section 3.2), and
-/// codings that nobody here undoes.
+/// Rejects what hyper accepts but HTTP/1.1 forbids: a missing or repeated `Host` (RFC 9112, section 3.2).
+/// Also rejects unsupported transfer codings.
 fn check_message<B>(request: &Request<B>) -> Result<(), Refusal> {
     let headers = request.headers();
     let hosts = headers.get_all(HOST).iter().count();
@@ -128,7 +129,7 @@ fn check_message<B>(request: &Request<B>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What GET would have said of its length, without the bytes.
+/// Turns a response into that of a HEAD request: the same `Content-Length`, but no body.
 fn without_bytes(reply: &mut Reply) {
     let body = std::mem::take(reply.body_mut()).without_bytes();
     let has_length = !matches!(reply.status(), StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT);

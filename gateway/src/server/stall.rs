@@ -1,4 +1,4 @@
-//! A connection that knows since when its client takes nothing, and how much it sends.
+//! A stream wrapper that tracks how long writes have been blocked and how much the client sends.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,7 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::usage::Usage;
 
-/// Since when a write waits, in ms of the monotonic clock; `u64::MAX` when none does.
+/// When the pending write first blocked, in milliseconds on the monotonic clock. `u64::MAX` if none is
+/// blocked.
 #[derive(Clone)]
 pub(crate) struct StallWatch {
     since_ms: Arc<AtomicU64>,
@@ -26,7 +27,7 @@ impl StallWatch {
         Self { since_ms: Arc::new(AtomicU64::new(NOT_STALLED)), clock }
     }
 
-    /// How long the client has taken nothing of what waits for it.
+    /// How long the client has read none of the pending data.
     pub(crate) fn stalled_for(&self) -> Duration {
         match self.since_ms.load(Ordering::Relaxed) {
             NOT_STALLED => Duration::ZERO,
@@ -44,7 +45,7 @@ impl StallWatch {
     }
 }
 
-/// A stream that is watched.
+/// A stream that reports its reads and blocked writes.
 pub(crate) struct Watched<S> {
     inner: S,
     watch: StallWatch,

@@ -1,4 +1,4 @@
-//! What one connection is used for: requests in work, and bytes of a head that is not complete yet.
+//! Tracks a connection's activity: requests in flight, and bytes of partially received request headers.
 
 use std::io;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use tokio::sync::Notify;
 use crate::limits::{HTTP_HEAD_SHORT_BYTES, HTTP_HEADS_BYTES_MAX};
 use crate::memory::gauge::BufferGauge;
 
-/// The use of one connection.
+/// The activity of one connection.
 pub(crate) struct Usage {
     in_work: AtomicUsize,
     requests: AtomicU64,
-    /// The end of an answer waits for the client to take it.
+    /// Whether response data is waiting for the client to read it.
     is_writing: AtomicBool,
-    /// Since when nothing is in work, in ms of the monotonic clock.
+    /// When the connection became idle, in milliseconds on the monotonic clock.
     idle_since_ms: AtomicU64,
-    /// Read while nothing was in work: the head of the next request, as far as it has come.
+    /// Bytes read while no request was in flight: the partial headers of the next request.
     head_bytes: AtomicUsize,
-    /// The same of all connections.
+    /// The total of `head_bytes` over all connections.
     heads: BufferGauge,
-    /// Somebody else needs its place.
+    /// Notified when a new connection needs this one's permit.
     wanted: Notify,
     clock: SharedClock,
 }
 
 impl Usage {
-    /// Of a new connection.
+    /// Starts tracking a new connection.
     pub(crate) fn new(heads: BufferGauge, clock: SharedClock) -> Arc<Self> {
         let usage = Self {
             in_work: AtomicUsize::new(0),
@@ -49,12 +49,12 @@ impl Usage {
         u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// It is idle since now.
+    /// Restarts the idle time.
     pub(crate) fn rest(&self) {
         self.idle_since_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
-    /// A request has come; it is in work until the answer is dropped.
+    /// Records a request, which is in flight until the returned guard is dropped.
     pub(crate) fn begin(self: &Arc<Self>) -> InWork {
         self.in_work.fetch_add(1, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
@@ -62,17 +62,18 @@ impl Usage {
         InWork(Arc::clone(self))
     }
 
-    /// Whether a request ever came.
+    /// Whether any request has been received.
     pub(crate) fn had_requests(&self) -> bool {
         self.requests.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether bytes wait for the client.
+    /// Records whether a write is blocked on the client.
     pub(crate) fn note_write(&self, waits: bool) {
         self.is_writing.store(waits, Ordering::Relaxed);
     }
 
-    /// How long nothing has been in work. Who still takes the end of an answer is not idle: it would be cut off.
+    /// How long the connection has been idle. It is not idle while the client is still reading a response,
+    /// which closing would truncate.
     pub(crate) fn idle_for(&self) -> Duration {
         match self.in_work.load(Ordering::Relaxed) {
             0 if !self.is_writing.load(Ordering::Relaxed) => Duration::from_millis(
@@ -82,25 +83,25 @@ impl Usage {
         }
     }
 
-    /// Asks for its place.
+    /// Asks the connection to close and release its permit.
     pub(crate) fn want(&self) {
         self.wanted.notify_one();
     }
 
-    /// Until somebody asks for its place.
+    /// Resolves when the connection is asked to close.
     pub(crate) async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
-    /// Bytes came from the client.
+    /// Records bytes read from the client.
     ///
     /// # Errors
-    /// When heads that nobody completes fill the memory for them, and this one was not short before.
+    /// Fails if partial headers exceed their total budget and this connection's are already long.
     pub(crate) fn note_read(&self, bytes: usize) -> io::Result<()> {
         if bytes == 0 || self.in_work.load(Ordering::Relaxed) > 0 {
             return Ok(());
         }
-        // What comes at once may be a whole request with its body.
+        // Judge by the size before this read, since one read may hold a whole request with its body.
         let before = self.head_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.heads.remember(bytes);
         if before > HTTP_HEAD_SHORT_BYTES && self.heads.held() > HTTP_HEADS_BYTES_MAX as u64 {
@@ -116,7 +117,7 @@ impl Drop for Usage {
     }
 }
 
-/// One request in work, until the last of its clones is dropped.
+/// Marks a request as in flight until its last clone is dropped.
 pub(crate) struct InWork(Arc<Usage>);
 
 impl Clone for InWork {

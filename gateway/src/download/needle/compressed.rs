@@ -1,4 +1,5 @@
-//! Parts of a chunk that is stored compressed or encrypted: the frames that cover them are read, opened and decoded, and no others.
+//! Range reads of compressed or encrypted chunks. Only the frames that cover the range are read, decrypted
+//! and decompressed.
 
 use std::ops::Range;
 
@@ -14,11 +15,11 @@ use super::{Reader, read_part};
 use crate::encryption::sealed::{Cover, cut, data_bytes};
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 
-/// Of encrypted data so many are read at once at most: as they are stored, and opened, they have room in one part.
+/// Maximum encrypted bytes per read, so that ciphertext and plaintext together fit one RPC part.
 const OPENED_BYTES_MAX: u32 = (RPC_BULK_PART_BYTES - 2 * DOWNLOAD_PIECE_BYTES) as u32 / 2;
 
 impl Reader<'_> {
-    /// The next bytes that are wanted: as many as have room, coded and decoded together, in what one part may take.
+    /// Returns the next decoded bytes: as many as fit one RPC part together with their stored form.
     pub(super) async fn next_decoded(&mut self) -> Result<Bytes, Failure> {
         match self.decoded().await {
             Ok((bytes, frames)) => {
@@ -29,7 +30,8 @@ impl Reader<'_> {
                 if failure.code == ErrorCode::Corrupt || self.turn > 0 {
                     self.turn += 1;
                 }
-                // Asked alone, one that can't say may hold it whole: the others' damage is not the last word.
+                // An unreachable replica may hold an intact needle, so corruption on the others is not
+                // conclusive.
                 if self.turn > 1 && !matches!(failure.code, ErrorCode::Corrupt | ErrorCode::NotFound) {
                     self.attempt = 0;
                 }
@@ -62,13 +64,13 @@ impl Reader<'_> {
             Some(_) => data_bytes(copy.stored_bytes)
                 .map_err(|unopened| Failure::new(ErrorCode::Corrupt, unopened.to_string()))?,
         };
-        // At most some hundred bytes; none for a small chunk.
+        // The table has a few hundred bytes at most, and is empty for a small chunk.
         let table = self.read_stored(0..table_bytes(size) as u32).await?;
         Frames::parse(&table, size, stored_bytes)
             .map_err(|damaged| Failure::new(ErrorCode::Corrupt, damaged.to_string()))
     }
 
-    /// Bytes of the needle's data; of those that are encrypted, opened.
+    /// Reads a range of the needle's data, and decrypts it if necessary.
     async fn read_stored(&mut self, stored: Range<u32>) -> Result<Bytes, Failure> {
         let LocatedChunk { chunk, copy, lock, .. } = &self.wanted.located;
         let Some(seal) = copy.codec.seal() else { return self.read_raw(stored).await };
@@ -85,8 +87,8 @@ impl Reader<'_> {
         self.app.coding.open(key, (seal, cover), raw).await
     }
 
-    /// Bytes as they are stored. Where more than one part of the chunk is wanted they come as plain ones do, over the
-    /// connection for streams: small calls must not wait behind them.
+    /// Reads stored bytes without decoding. Large reads use the bulk connection, as for plain chunks, so that
+    /// they do not delay small calls.
     async fn read_raw(&mut self, stored: Range<u32>) -> Result<Bytes, Failure> {
         if let Some(bytes) = self.staged(stored.clone())? {
             return Ok(bytes);
@@ -99,8 +101,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Where a volume is read. Once something did not decode that was whole for its server, the replicas are asked one at a
-    /// time, each in its turn: the usual order would begin with the same one again.
+    /// Returns the replicas to read from. After data that passed its server's checksum fails to decode,
+    /// replicas are tried one at a time in rotation, since the usual order would pick the same one again.
     async fn places(&mut self, volume: VolumeId) -> Result<Places, Failure> {
         let places = self.app.deps.master.locate(volume).await?;
         let alone = places.all().iter().cycle().nth(self.turn).filter(|_| self.turn > 0);

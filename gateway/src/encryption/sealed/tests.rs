@@ -38,12 +38,12 @@ fn whole(data: &[u8], seal: Seal, stored: &[u8]) -> Result<Vec<u8>, Unopened> {
     open(data, seal, stored, 0..data_bytes(stored.len() as u32)?)
 }
 
-/// What is written here is read for as long as there are disks that have it.
+/// The format must stay readable for as long as any disk holds it.
 #[test]
 fn golden_bytes_of_a_sealed_content() {
     let secret = Secret([7; 32]);
     let (seal, stored) = secret.content_key(&hash(b"abc")).seal(id(1), Codec::PLAIN, b"abc").unwrap();
-    // As any other implementation of HMAC and AES-GCM makes them: see docs/formats/encryption.md.
+    // Recompute the bytes with plain HMAC and AES-GCM, following docs/formats/encryption.md.
     let hmac = |key: &[u8], text: &[&[u8]]| -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &text.concat());
         tag.as_ref().try_into().unwrap()
@@ -134,7 +134,7 @@ fn nothing_is_cut_off_left_out_or_put_elsewhere() {
     ] {
         assert_eq!(whole(&data, seal, &changed), Err(Unopened), "{}", changed.len());
     }
-    // A frame of the same number from another content, and all of another content.
+    // Substitute frames with the same numbers from another content, and then the whole other content.
     let other = noise(3 * FRAME_BYTES + 1)[1..].to_vec();
     let (other_seal, others) = sealed(&other);
     let changed = [&stored[..FRAME_STORED_BYTES], &others[FRAME_STORED_BYTES..]].concat();
@@ -147,7 +147,7 @@ fn nothing_is_cut_off_left_out_or_put_elsewhere() {
 fn the_same_is_sealed_to_the_same_and_nothing_else_under_its_key() {
     let mut seen: HashMap<[u8; 32], (Vec<u8>, u16)> = HashMap::new();
     let content = noise(50);
-    // The bytes of one content may differ: they are compressed by many releases.
+    // One content can have different stored bytes, because releases may compress it differently.
     for n in 0..500_u32 {
         for codec in [Codec::PLAIN, Codec::ZSTD] {
             let data = [&content[..], &n.to_le_bytes()].concat();
@@ -162,7 +162,7 @@ fn the_same_is_sealed_to_the_same_and_nothing_else_under_its_key() {
     nonces.sort_unstable();
     nonces.dedup();
     assert_eq!(nonces.len(), 2000);
-    // Whoever has another secret makes other bytes, and other names.
+    // A different secret gives a different ciphertext and needle key.
     let (ours, theirs) = (sealed(&content), Secret([8; 32]).content_key(&hash(&content)));
     let theirs = theirs.seal(id(2), Codec::PLAIN, &content).unwrap();
     assert_ne!((ours.0.needle, &ours.1[HEADER_BYTES..]), (theirs.0.needle, &theirs.1[HEADER_BYTES..]));

@@ -12,16 +12,16 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// Speaks as Vault's transit engine does (API of version 1.21), with one key, `disk`, of several versions.
+/// A fake of Vault's transit engine (API version 1.21) with one versioned key, `disk`.
 struct Transit {
     version: u32,
     token: &'static str,
-    /// What it answers to everything.
+    /// If set, every request fails with this status.
     refuses: Option<StatusCode>,
 }
 
 impl Transit {
-    /// What is hidden is not the point here: it is turned round.
+    /// Reverses the text instead of encrypting it, since secrecy is not under test.
     fn answer(&self, place: &str, token: &str, asked: &Value) -> (StatusCode, Value) {
         let refused = |status, why: &str| (status, json!({ "errors": [why] }));
         if let Some(status) = self.refuses {
@@ -97,7 +97,7 @@ async fn vault_wraps_and_opens_and_says_why_not() {
     assert_eq!(keys.unwrap(&moved).await.unwrap_err().code, ErrorCode::KeyUnavailable);
     let foreign = WrappedKey { master: "local:0123".into(), ..first.clone() };
     assert!(keys.unwrap(&foreign).await.unwrap_err().message.contains("local:0123"));
-    // A token that was replaced is taken without a restart.
+    // A rotated token is picked up without a restart.
     transit.lock().token = "s.new";
     let refused = keys.unwrap(&first).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::KeyUnavailable);
@@ -119,7 +119,7 @@ async fn vault_wraps_and_opens_and_says_why_not() {
 
 #[tokio::test]
 async fn why_vault_does_not_answer_is_said() {
-    // Nobody listens at a port that is taken.
+    // A port that is bound but not listening refuses connections.
     let taken = tokio::net::TcpSocket::new_v4().unwrap();
     taken.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = format!("http://name:hidden@{}", taken.local_addr().unwrap());

@@ -1,8 +1,8 @@
-//! Files closed where it may take its time.
+//! Closes spill files on a blocking thread.
 //!
-//! Closing a file without a name frees its blocks, up to a chunk of them, and bodies break off by the hundred when a
-//! network does. So their tasks only hand the files over, and one thread for all closes them one after the other: one
-//! for each would be hundreds of threads at once.
+//! Closing an unlinked file frees up to a chunk's worth of blocks, and a network failure aborts hundreds of
+//! bodies at once. Their tasks therefore hand the files to one thread, which closes them in turn. A thread
+//! per file would mean hundreds of threads.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use hay_common::disk::DiskFile;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-/// Those that are to be closed: no more than are open.
+/// The queue of files to close, bounded by the number of open files.
 #[derive(Default)]
 pub(super) struct Closing {
     state: Mutex<State>,
@@ -19,12 +19,12 @@ pub(super) struct Closing {
 #[derive(Default)]
 struct State {
     files: Vec<Arc<dyn DiskFile>>,
-    /// Whether the thread is there.
+    /// Whether the closing thread is running.
     is_closing: bool,
 }
 
 impl Closing {
-    /// Closes `file` soon, and outside a runtime at once.
+    /// Queues `file` to be closed. Outside a runtime, closes it immediately.
     pub(super) fn close(self: &Arc<Self>, file: Arc<dyn DiskFile>) {
         let Ok(runtime) = Handle::try_current() else { return };
         let mut state = self.state.lock();

@@ -1,5 +1,5 @@
-//! What is set aside is encrypted with a key that ends with the process: nobody finds on the disk what people were sending (docs/design/encryption.md). Its tags stay in
-//! memory, and tell of damage, too.
+//! Encrypts spilled data with a key that exists only in this process, so uploads cannot be recovered from the
+//! disk (docs/design/encryption.md). The authentication tags stay in memory and also detect corruption.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,14 +9,14 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 const TAG_BYTES: usize = 16;
 
-/// Hides what is written, and shows it again.
+/// The cipher for spill files.
 pub(super) struct Hiding {
     key: LessSafeKey,
-    /// No piece has the number of another.
+    /// Counter that gives each piece a unique nonce.
     pieces: AtomicU64,
 }
 
-/// Bytes that were hidden together.
+/// The length, nonce and tag of one encrypted piece.
 pub(super) struct Piece {
     pub(super) bytes: usize,
     number: u64,
@@ -34,7 +34,7 @@ fn nonce(number: u64) -> Nonce {
 }
 
 impl Hiding {
-    /// With a new key, which nobody else ever learns.
+    /// Generates a random key that never leaves the process.
     pub(super) fn new() -> io::Result<Self> {
         let mut key = [0; 32];
         SystemRandom::new()
@@ -44,7 +44,7 @@ impl Hiding {
         Ok(Self { key: LessSafeKey::new(key), pieces: AtomicU64::new(0) })
     }
 
-    /// Hides bytes in their place.
+    /// Encrypts bytes in place.
     pub(super) fn hide(&self, bytes: &mut [u8]) -> io::Result<Piece> {
         let number = self.pieces.fetch_add(1, Ordering::Relaxed);
         let hidden = self.key.seal_in_place_separate_tag(nonce(number), Aad::empty(), bytes);
@@ -53,7 +53,7 @@ impl Hiding {
         Ok(Piece { bytes: bytes.len(), number, tag })
     }
 
-    /// Shows them again in their place; says whether they are what they were.
+    /// Decrypts bytes in place, and returns whether they are intact.
     pub(super) fn show(&self, piece: &Piece, bytes: &mut [u8]) -> bool {
         let tag = Tag::from(piece.tag);
         self.key.open_in_place_separate_tag(nonce(piece.number), Aad::empty(), tag, bytes, 0..).is_ok()

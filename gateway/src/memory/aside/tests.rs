@@ -3,21 +3,21 @@ use hay_common::disk::{DirLock, Disk, RealDisk, Space};
 use parking_lot::Mutex;
 use std::path::Path;
 
-/// What a disk does wrong.
+/// An injected disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// Only so many bytes are free.
+    /// Only this many bytes are free.
     Free(u64),
-    /// Files can't be opened: no descriptors, no permission.
+    /// Opening a file fails, as without descriptors or permission.
     Open,
-    /// Writes fail in their middle, as with `ENOSPC`.
+    /// Writes fail halfway, as with `ENOSPC`.
     Write,
-    /// Writes do not end until it does another thing wrong, or nothing.
+    /// Writes block until the fault is changed or cleared.
     Hang,
-    /// A read gives other bytes.
+    /// Reads return a flipped bit.
     Flip,
-    /// A file is shorter than what was written.
+    /// A file is shorter than the data written to it.
     Short,
 }
 
@@ -97,7 +97,7 @@ impl DiskFile for FaultyFile {
         self.1.try_read_cached(buf, offset)
     }
     fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        // A test that fails meanwhile is not held up for ever.
+        // Bound the wait, so that a failing test does not hang.
         for _ in 0..30_000 {
             if *self.0.0.lock() != Fault::Hang {
                 break;
@@ -223,7 +223,7 @@ fn files_are_closed_by_one_thread_that_may_wait() {
         assert!(!closed().await.contains(&here), "on the thread of the bodies");
         let files = many();
         {
-            // Closing takes its time: threads that are to be there are.
+            // Slow down closing, so that any extra threads have time to start.
             let _slow = disk.1.lock();
             drop(files);
             std::thread::sleep(std::time::Duration::from_millis(20));

@@ -19,10 +19,10 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 const CHUNK: usize = 300_000;
 const OPEN: usize = 2 * CHUNK;
 
-/// The chunks of a body, or why there are none.
+/// The chunks of a body, or its error.
 type Received = Result<Vec<Vec<u8>>, BodyFault>;
 
-/// Memory for one body, which any other that comes needs as a whole.
+/// A budget that fits one body, and that any competing upload needs entirely.
 struct Tight {
     memory: UploadMemory,
     clock: Arc<ManualClock>,
@@ -56,12 +56,13 @@ fn tight() -> Tight {
 }
 
 impl Tight {
-    /// Others come and need all memory there is, one kind after the other, while the clock goes on.
+    /// Simulates competing uploads that take each pool's whole memory in turn, while the clock advances.
     async fn others_come(&self, step: Duration) {
         for bytes in [SMALL_BODY_BYTES_MAX, OPEN] {
-            // What was sent is received first.
+            // Let the body receive what was sent first.
             tokio::time::sleep(MOMENT / 20).await;
-            // There are no slots: one that waited on would stop the body that waits behind it.
+            // Time out and retry: without slots, a request that kept waiting would block the body queued
+            // after it.
             while tokio::time::timeout(MOMENT / 8, self.memory.share().grow(bytes)).await.is_err() {
                 self.clock.advance(step);
                 tokio::time::sleep(MOMENT / 20).await;
@@ -69,7 +70,7 @@ impl Tight {
         }
     }
 
-    /// Receives a body in the background: its chunks, or why not.
+    /// Receives a body in a background task, which returns its chunks or its error.
     fn receive(&self, announced: Option<u64>) -> (UnboundedSender<Bytes>, tokio::task::JoinHandle<Received>) {
         let (sender, receiver) = unbounded_channel::<Bytes>();
         let frames = futures::stream::unfold(receiver, |mut receiver| async move {
@@ -126,7 +127,8 @@ async fn chunks_are_the_same_wherever_they_are_set_aside() {
     assert!(times > 100, "set aside only {times} times");
 }
 
-/// What comes of a body that stalls after 200,000 bytes while others come and the disk does this, and then goes on.
+/// Receives a body that stalls after 200,000 bytes under memory pressure and then resumes, with the given
+/// disk faults.
 async fn stalled_while(at_write: Fault, at_read: Fault) -> Received {
     let tight = tight();
     let (sender, received) = tight.receive(None);
@@ -134,7 +136,7 @@ async fn stalled_while(at_write: Fault, at_read: Fault) -> Received {
     tight.disk.set(at_write);
     tight.others_come(Duration::from_millis(100)).await;
     tight.disk.set(at_read);
-    // An evicted one has gone.
+    // The send fails if the body was evicted.
     _ = sender.send(Bytes::from(vec![2; 50_000]));
     drop(sender);
     let came = received.await.unwrap();
@@ -173,7 +175,7 @@ async fn a_disk_that_hangs_costs_a_stalled_one_its_buffer_and_nobody_waits_for_i
     }
     let (_, second) = stalled.pop().unwrap();
     assert_eq!(second.await.unwrap(), Err(BodyFault::TooSlow(4096)));
-    // The file is written after all, and nothing is lost.
+    // The write finishes after all, and no data is lost.
     let (sender, first) = stalled.pop().unwrap();
     tight.disk.set(Fault::None);
     sender.send(Bytes::from(vec![3; 50_000])).unwrap();
@@ -200,7 +202,7 @@ async fn what_comes_while_setting_aside_fails_ends_the_idleness() {
         while tight.memory.aside_bytes() > 0 {
             assert!(tokio::time::timeout(MOMENT / 20, &mut grown).await.is_err());
         }
-        // No file is tried for a second, and within it nobody may be evicted who was idle for less.
+        // Spilling is suspended for a second, and a body idle for less than that must not be evicted.
         tight.disk.set(Fault::None);
         tight.clock.advance(Duration::from_millis(900));
         assert!(tokio::time::timeout(MOMENT, &mut grown).await.is_err(), "one that delivers lost its buffer");

@@ -1,4 +1,4 @@
-//! Which buffers nothing comes for at the moment, in the order in which they are taken for others.
+//! Index of idle buffers, in the order in which their memory is reclaimed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{Holder, HolderId, Place};
 
 type InOrder = BTreeSet<(Duration, HolderId)>;
 
-/// Kept beside the holders, so that a choice among thousands costs no walk over them.
+/// Maintained alongside the holders, so that choosing among thousands needs no scan.
 #[derive(Debug, Default)]
 pub(super) struct IdleIndex {
     small: Queues,
@@ -17,9 +17,9 @@ pub(super) struct IdleIndex {
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// By the moment since when nothing came.
+    /// Ordered by when they became idle.
     idle: InOrder,
-    /// Those among them that only trickle, by the moment since when they do.
+    /// The subset that only trickles, ordered by when they became slow.
     slow: InOrder,
 }
 
@@ -42,8 +42,8 @@ impl IdleIndex {
         }
     }
 
-    /// Those in these places that trickle, slowest for longest first, then those idle since `until` or before,
-    /// longest first.
+    /// Returns the candidates in these pools: first slow buffers, longest slow first, and then those idle
+    /// since `until` or earlier, longest idle first.
     pub(super) fn takeable(
         &self,
         places: &'static [Place],
@@ -61,12 +61,12 @@ impl IdleIndex {
         slow.into_iter().chain(idle).map(|(_, id)| id)
     }
 
-    /// Those in one place that have been idle since `until` or before.
+    /// Returns the buffers in one pool that have been idle since `until` or earlier.
     pub(super) fn idle_in(&self, place: Place, until: Duration) -> impl Iterator<Item = HolderId> {
         self.at(place).idle.iter().take_while(move |(since, _)| *since <= until).map(|(_, id)| *id)
     }
 
-    /// Whether nobody is idle.
+    /// Whether no buffer is idle.
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         let all = [&self.small, &self.open, &self.slot];
@@ -90,5 +90,5 @@ impl IdleIndex {
     }
 }
 
-/// A choice looks at no more than so many of each order.
+/// Maximum candidates taken from each queue.
 const LOOKED_AT_MAX: usize = 8;

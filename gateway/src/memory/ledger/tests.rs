@@ -12,7 +12,7 @@ const LIMITS: LedgerLimits = LedgerLimits {
     wait_max: Duration::from_secs(60),
     aside: AsideLimits { bytes: 0, at_once: 0, worth: 0, each: 0, pause: Duration::ZERO },
 };
-/// With files.
+/// Limits that enable spilling.
 const ASIDE: AsideLimits =
     AsideLimits { bytes: 256 * K, at_once: 2, worth: 2 * K, each: CHUNK, pause: Duration::from_secs(1) };
 const WITH_FILES: LedgerLimits = LedgerLimits { aside: ASIDE, ..LIMITS };
@@ -31,7 +31,7 @@ fn without_pressure_everything_is_granted_at_once() {
             assert!(ledger.grow(id, size));
         }
     }
-    // Open memory is full: the next ones take slots.
+    // The growing pool is full, so further buffers take slots.
     let fifth = ledger.open();
     assert!(ledger.grow(fifth, CHUNK));
     assert_eq!((ledger.open_used, ledger.slots_used), (4 * CHUNK, 1));
@@ -48,7 +48,7 @@ fn more_is_given_at_once_only_where_nobody_waits_for_it() {
     let others: Vec<_> = (0..4).map(|_| ledger.open()).collect();
     let granted: Vec<_> = others.iter().map(|id| ledger.grow(*id, CHUNK)).collect();
     assert_eq!(granted, [true, true, true, false]);
-    // There is room, but it belongs to the one who waits; a slot has all it needs.
+    // The free memory is reserved for the waiter, but a slot holder can always grow.
     assert!(!ledger.grow_now(open, 50 * K) && ledger.grow_now(slot, CHUNK + 1));
     assert_eq!(ledger.open_used, 49 * K);
 }
@@ -79,7 +79,7 @@ fn waiters_are_served_in_their_order_and_nobody_overtakes() {
     assert!(ledger.grow(fill, 60 * K));
     let (first, second) = (ledger.open(), ledger.open());
     assert!(!ledger.grow(first, CHUNK));
-    // It would fit, but somebody was there before.
+    // This would fit, but an earlier request is waiting.
     assert!(!ledger.grow(second, 2 * K));
     ledger.release(fill);
     assert_eq!(ledger.settle(at(0)).granted, [first, second]);
@@ -91,7 +91,7 @@ fn one_that_asks_again_while_it_waits_is_in_nobodys_way_when_it_is_gone() {
     let fill = ledger.open();
     assert!(ledger.grow(fill, 64 * K));
     let (first, second) = (ledger.open(), ledger.open());
-    // There is never room for both.
+    // The two never fit together.
     assert!(!ledger.grow(first, 40 * K) && !ledger.grow(second, 40 * K));
     assert!(!ledger.grow(first, 50 * K));
     ledger.release(fill);
@@ -124,7 +124,7 @@ fn an_idle_slot_is_parked_and_loses_nothing() {
     ledger.holders.get_mut(&half).unwrap().wanted = Some(62 * K);
     assert!(ledger.try_grant(half));
     stalled.iter().for_each(|id| ledger.idle(*id, at(0)));
-    // 2 KiB of open memory fit the one that waits.
+    // The remaining 2 KiB of the growing pool fit the waiter.
     assert_eq!(ledger.settle(at(5)).granted, [working]);
     let more = ledger.open();
     assert!(!ledger.grow(more, 2 * K));
@@ -198,7 +198,7 @@ fn small_bodies_do_not_wait_for_large_ones() {
     assert_eq!(ledger.settle(at(0)).granted, [ninth]);
 }
 
-/// Whatever happens, the limits hold, the counts agree with the holders, and the working ones all finish.
+/// In any mixture, the limits hold, the totals match the holders, and all active bodies finish.
 #[test]
 fn any_mixture_of_stalled_and_working_bodies_finishes() {
     for seed in 0..200 {
@@ -212,7 +212,7 @@ fn any_mixture_of_stalled_and_working_bodies_finishes() {
             if random.u32().is_multiple_of(3) {
                 working.insert(id, 0);
             } else {
-                // Stalls somewhere in its chunk.
+                // Stalls partway through its chunk.
                 ledger.grow(id, (random.u32() as usize % CHUNK).max(1));
                 ledger.idle(id, now);
             }
@@ -224,7 +224,7 @@ fn any_mixture_of_stalled_and_working_bodies_finishes() {
             now += at(100);
             let changes = ledger.settle(now);
             evicted.extend(changes.evicted.iter().copied());
-            // A stalled one that waited and was granted has no more bytes to bring.
+            // A stalled body whose request is granted sends nothing more.
             changes
                 .granted
                 .iter()
@@ -259,7 +259,7 @@ fn any_mixture_of_stalled_and_working_bodies_finishes() {
     }
 }
 
-/// Open memory full of stalled buffers of 16 KiB, without slots, and one that waits.
+/// Returns a ledger without slots whose growing pool is full of stalled 16 KiB buffers, plus one waiter.
 fn crowded(stalled: usize, limits: LedgerLimits) -> (Ledger, Vec<HolderId>, HolderId) {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, open_bytes: stalled * CHUNK, ..limits });
     let ids: Vec<_> = (0..stalled).map(|_| ledger.open()).collect();
@@ -287,7 +287,7 @@ fn what_stalls_is_set_aside_and_loses_nothing() {
     ledger.set_aside(ids[0], CHUNK - 5);
     assert_eq!(ledger.aside_bytes(), CHUNK - 5);
     assert_eq!(ledger.settle(at(60_000)).granted, [waiter]);
-    // It comes back: it has to wait for its memory, and gives its file away.
+    // The spilled body resumes: it waits for memory, and then releases its file.
     assert!(!ledger.grow(ids[0], CHUNK));
     ledger.release(waiter);
     assert_eq!(ledger.settle(at(60_000)).granted, [ids[0]]);
@@ -349,7 +349,7 @@ fn little_is_not_worth_a_file_while_there_is_more() {
 
 #[test]
 fn without_files_the_longest_idle_is_evicted() {
-    // The disk fails: for a while it is as if there were no files, then it is tried again.
+    // After a failed write, spilling is suspended for a while and then retried.
     let (mut ledger, ids, waiter) = crowded(4, WITH_FILES);
     assert_eq!(ledger.settle(at(5_000)).to_set_aside, [ids[0]]);
     ledger.not_set_aside(ids[0], at(5_000));
@@ -359,7 +359,7 @@ fn without_files_the_longest_idle_is_evicted() {
     let other = ledger.open();
     assert!(!ledger.grow(other, CHUNK));
     assert_eq!(ledger.settle(at(6_000)).to_set_aside, [ids[1]]);
-    // No room is left in files.
+    // The spill limit is reached.
     let tight = AsideLimits { bytes: 2 * CHUNK - 1, ..ASIDE };
     let (mut ledger, ids, waiter) = crowded(4, LedgerLimits { aside: tight, ..LIMITS });
     assert_eq!(ledger.settle(at(5_000)).to_set_aside, [ids[0]]);
@@ -381,14 +381,14 @@ fn while_a_file_is_not_written_the_longest_idle_is_evicted() {
     assert_eq!(changes.granted, [first, second]);
     assert_eq!(changes.evicted, ids[2..4]);
     assert_eq!(changes.to_set_aside, [], "a disk that hangs gets no more");
-    // One of them is written after all: the other still says that the disk is no help.
+    // One spill finishes, but the other still marks the disk as stuck.
     ledger.set_aside(ids[0], CHUNK);
     let (third, fourth) = (ledger.open(), ledger.open());
     assert!(ledger.grow(third, CHUNK));
     assert!(!ledger.grow(fourth, CHUNK));
     let changes = ledger.settle(at(8_000));
     assert_eq!(changes, Changes { granted: vec![fourth], evicted: vec![ids[4]], to_set_aside: vec![] });
-    // Its client sends again, so it has not left: files are as good as ever.
+    // Its client resumes, which cancels the spill and makes spilling available again.
     ledger.active(ids[1], false, at(8_000));
     let fifth = ledger.open();
     assert!(!ledger.grow(fifth, CHUNK));
@@ -403,8 +403,8 @@ fn small_buffers_that_wait_for_more_small_memory_take_other_memory_instead() {
     ids.iter().for_each(|id| assert!(ledger.grow(*id, K), "each waits for what the others hold"));
 }
 
-/// What a model of many bodies does at random: whatever it is, the sums are right and within the limits, and in the end
-/// everybody was served and nothing is left.
+/// Randomised model test. The totals stay correct and within the limits, every body is eventually served, and
+/// nothing is left over.
 #[test]
 fn any_sequence_keeps_the_sums_and_serves_everybody() {
     for seed in 0..300 {
@@ -419,7 +419,7 @@ fn any_sequence_keeps_the_sums_and_serves_everybody() {
             model.act(pick(9), pick(model.bodies.len()), pick(CHUNK) + 1, at(now));
             model.settle(at(now));
         }
-        // Everybody ends as soon as it can; what was chosen is set aside.
+        // Finish each body as soon as it is not waiting.
         let mut rounds = 0;
         while !model.bodies.is_empty() {
             rounds += 1;
@@ -468,7 +468,7 @@ impl Model {
         }
         let body = &mut self.bodies[which];
         match (what, body.state) {
-            // One whose wait was too long may ask again, too.
+            // A body whose wait timed out may ask again.
             (1..=3, State::Goes | State::Leaves | State::Waits) => {
                 body.bytes = (body.bytes + bytes).min(CHUNK);
                 let granted = self.ledger.grow(body.id, body.bytes);
