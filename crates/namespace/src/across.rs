@@ -1,5 +1,6 @@
-//! Contents that other tenants have, for clusters whose tenants trust each other: who stores one counts on their copy, and brings none of his own
-//! (docs/design/sharing.md). He can tell by it that somebody has the same; so this is done only where an operator has it done.
+//! Upload deduplication across tenants, for clusters whose tenants trust each other (docs/design/sharing.md).
+//! An upload references another tenant's copy instead of storing its own. This reveals that another tenant
+//! has the same content, so an operator must enable it.
 
 use hay_common::ids::ContentHash;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
@@ -13,11 +14,11 @@ use crate::limits::MERGE_COPIES_MAX;
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{CopyRow, OwnRow, Row};
 
-/// From this version of what commands do on there is this.
+/// First state-machine version that supports deduplication across tenants.
 pub const SINCE: u8 = 4;
 
-/// A copy of a content that some tenant uses and that may be relied on, and how large the content is. One with a key of its own is its
-/// tenant's alone.
+/// Finds a live copy of a content that is stored in a volume and referenced by some tenant, and returns it
+/// with the content's size. Skips copies that have their own key, which are private to their tenant.
 pub(super) fn copy_of_others(
     rows: &dyn Rows,
     hash: &ContentHash,
@@ -30,7 +31,7 @@ pub(super) fn copy_of_others(
         Ok(if copies.len() < MERGE_COPIES_MAX { Walk::On } else { Walk::Stop })
     })?;
     for copy in copies {
-        // One that nobody points to is about to go.
+        // An unreferenced copy is about to be collected.
         let Some((holder, _)) = first(rows, &keys::holders(copy.id), Order::Forward)? else { continue };
         let tenant = keys::holding_tenant(&holder).ok_or_else(|| RowsError::cut_short(Family::Holder))?;
         if let Some(own) = read::<OwnRow>(rows, &keys::own(tenant, hash))? {
@@ -40,7 +41,8 @@ pub(super) fn copy_of_others(
     Ok(None)
 }
 
-/// Of which contents the bytes need not be stored, as the caller's tenant or another has them. Guests hear of none.
+/// Returns, for each hash, whether the upload can be skipped because some tenant has the content. Always
+/// false for restricted callers.
 ///
 /// # Errors
 /// `unauthenticated`.
@@ -55,7 +57,7 @@ pub fn are_there(rows: &dyn Rows, caller: Caller, hashes: &[ContentHash]) -> App
     hashes.iter().map(is_there).collect()
 }
 
-/// Whether a command counts on contents that came without bytes.
+/// Whether an action references a content without supplying a new copy of it.
 pub fn counts_on_others(action: &Action) -> bool {
     action.chunks().iter().any(|wanted| wanted.new_copy.is_none())
 }

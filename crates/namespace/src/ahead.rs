@@ -1,5 +1,5 @@
-//! What a command will want to read, as far as it can be told: one question for the rows of many commands instead of one for each. A guess: what is
-//! missing is read when it is wanted, and what is too much does no harm.
+//! Predicts the keys that a command will read, so that the rows of many commands can be prefetched in one
+//! call. The prediction need not be exact: a missed row is read on demand, and an extra row is harmless.
 
 use hay_common::ids::{ManifestId, TenantId};
 
@@ -9,7 +9,7 @@ use super::staging::PutStaged;
 use super::uploads::{Arrived, Uploading};
 use crate::schema::keys::{self, Key};
 
-/// The command of a principal, where it is one.
+/// Returns the client command in a proposal, if there is one.
 pub fn client(proposal: &Proposal) -> Option<&ClientCommand> {
     match proposal.op.bare() {
         Op::Client(command) | Op::ClientIn { command, .. } => Some(command),
@@ -17,14 +17,14 @@ pub fn client(proposal: &Proposal) -> Option<&ClientCommand> {
     }
 }
 
-/// Adds the keys of the copies that are said to be in volumes from now on, where a proposal says so of some.
+/// Adds the keys of the copies that an `Op::Pack` proposal moves to volumes.
 pub fn of_packed(proposal: &Proposal, wanted: &mut Vec<Key>) {
     if let Op::Pack { packed } = proposal.op.bare() {
         wanted.extend(packed.iter().map(|packed| keys::copy(&packed.hash, packed.copy.id)));
     }
 }
 
-/// Adds the keys of the copies that an action brings. It is looked whether they are known.
+/// Adds the keys of an action's new copies, which the command checks for existence.
 pub fn of_copies(action: &Action, wanted: &mut Vec<Key>) {
     if let Action::PutStaged(PutStaged { file, copy, .. }) = action
         && let NewContent::Chunk(chunk) = &file.content
@@ -35,12 +35,13 @@ pub fn of_copies(action: &Action, wanted: &mut Vec<Key>) {
     wanted.extend(action.chunks().iter().filter_map(new));
 }
 
-/// Adds the keys of entries, contents and lists in the tree of `tenant` that an action will look for.
+/// Adds the keys of the entries, content references and manifests that an action will read in the tree of
+/// `tenant`.
 pub fn of_action(action: &Action, tenant: TenantId, wanted: &mut Vec<Key>) {
     let mut path = |path: &str| {
         wanted.push(keys::entry(tenant, path.as_bytes()));
         let inner = path.trim_end_matches('/');
-        // The other kind that may stand there, and the directory above.
+        // The same name as the other entry kind (file or directory), and the parent directory.
         wanted.push(keys::entry(
             tenant,
             if inner == path { format!("{path}/") } else { inner.to_owned() }.as_bytes(),

@@ -1,4 +1,4 @@
-//! Applies one command of the log to a batch.
+//! Applies one log command to a batch.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ use crate::schema::values::{
     Access, Answer, Counters, LogTimeRow, Row, SessionRow, TenantNameRow, TokenRow, UsageRow,
 };
 
-/// Why an operation did not happen.
+/// Why an operation failed.
 #[derive(Debug)]
 pub enum Refusal {
-    /// The state or the request forbids it: an answer to the caller.
+    /// The request is invalid or the state forbids it. Returned to the caller.
     Failure(Failure),
-    /// The rows can't be read: nothing can be said.
+    /// The rows could not be read, so the outcome is unknown.
     Rows(RowsError),
 }
 
@@ -48,28 +48,29 @@ impl From<path::PathError> for Refusal {
     }
 }
 
-/// What an operation gives.
+/// The result of an operation.
 pub type Applied<T> = Result<T, Refusal>;
 
-/// A refusal of kind `code`.
+/// Returns a refusal with the error `code`.
 pub(super) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Applied<T> {
     Err(Refusal::Failure(Failure::new(code, message)))
 }
 
-/// The batch and the moment in which a command is applied.
+/// The batch to which a command is applied, with the command's time and caller.
 pub(super) struct Context<'c, 'b> {
     pub batch: &'c mut Batch<'b>,
-    /// The proposer's clock.
+    /// The proposer's wall-clock time.
     pub wall_ms: u64,
-    /// The log's.
+    /// The log time.
     pub log_ms: u64,
-    /// The version of what commands do that is in use. Whatever a release changes in that is done only from its own version on.
+    /// The active state-machine version. Behaviour that a release changes applies only from that release's
+    /// version.
     pub version: u8,
-    /// For whom the command is done, and with which request it came, where the audit log is to tell it.
+    /// The caller's token and request id, for commands that are audited.
     pub asked_by: Option<(TokenHash, Option<u64>)>,
-    /// Whether it may count on what other tenants have stored: see [`super::across`].
+    /// Whether the command may reference other tenants' copies. See [`super::across`].
     pub across_tenants: bool,
-    /// The counters as the command has changed them so far: one command counts several times.
+    /// The counters as updated so far. Cached because one command may update them several times.
     counters: Option<Counters>,
 }
 
@@ -82,20 +83,19 @@ impl Context<'_, '_> {
         Ok(self.batch.get(key)?.is_some())
     }
 
-    /// When, in log time, something is over that is to live for `life`. While the log time is behind the clock it runs
-    /// faster than that, so a life is reckoned from the clock; but a clock that is wrong for a moment must not keep things
-    /// for years.
+    /// Returns the log time at which a lifetime of `life` ends. Log time runs fast while it catches up with
+    /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
+    /// wrong clock cannot extend a lifetime by years.
     pub fn lives_until(&self, life: Duration) -> u64 {
         let lead = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
         self.wall_ms.clamp(self.log_ms, lead).saturating_add(life.as_millis() as u64)
     }
 
-    /// The time as people are told it: the proposer's clock, but not before the log time, and never far ahead of it.
+    /// The timestamp shown to users: the proposer's clock, but never before the log time or far ahead of it.
     pub fn moment(&self) -> u64 {
         self.lives_until(Duration::ZERO)
     }
 
-    /// The counters.
     pub fn counters(&self) -> Result<Counters, RowsError> {
         match self.counters {
             Some(counters) => Ok(counters),
@@ -103,7 +103,7 @@ impl Context<'_, '_> {
         }
     }
 
-    /// Changes the counters. They are written when the command is through.
+    /// Updates the counters. They are written when the command finishes.
     pub fn count(&mut self, change: impl FnOnce(&mut Counters)) -> Result<(), RowsError> {
         let mut counters = self.counters()?;
         change(&mut counters);
@@ -111,7 +111,7 @@ impl Context<'_, '_> {
         Ok(())
     }
 
-    /// Changes a tenant's usage.
+    /// Advances a tenant's meter and updates its usage.
     pub fn account(&mut self, tenant: TenantId, change: impl FnOnce(&mut UsageRow)) -> Result<(), RowsError> {
         let key = keys::usage(tenant);
         let mut usage: UsageRow = self.read(&key)?.unwrap_or_default();
@@ -122,10 +122,7 @@ impl Context<'_, '_> {
     }
 }
 
-/// The log time of `rows`; 0 before the first.
-///
-/// # Errors
-/// When it can't be read.
+/// Returns the log time of `rows`, or 0 before the first command.
 pub fn log_time(rows: &dyn Rows) -> Result<u64, RowsError> {
     Ok(of_log(rows)?.ms)
 }
@@ -134,10 +131,10 @@ fn of_log(rows: &dyn Rows) -> Result<LogTimeRow, RowsError> {
     Ok(read(rows, &keys::log_time())?.unwrap_or(LogTimeRow { ms: 0, version: 1 }))
 }
 
-/// The version of what commands do that is in use.
+/// Returns the active state-machine version.
 ///
 /// # Errors
-/// Where it is newer than `known`; when it can't be read.
+/// Fails if that version is newer than `known`, or cannot be read.
 pub fn version_in_use(rows: &dyn Rows, known: u8) -> Result<u8, RowsError> {
     Ok(of_known_log(rows, known)?.version)
 }
@@ -149,14 +146,15 @@ fn of_known_log(rows: &dyn Rows, known: u8) -> Result<LogTimeRow, RowsError> {
     }
 }
 
-/// Applies `proposal` to `batch`. What is refused leaves the batch as it was, but for the copies that came with it: see [`not_taken`].
+/// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
+/// copies that it supplied: see [`not_taken`].
 ///
 /// # Errors
-/// Only when rows can't be read: the command is then neither applied nor refused.
+/// Fails only if rows cannot be read. The command is then neither applied nor refused.
 pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsError> {
     let LogTimeRow { ms: mut log_ms, version } = of_known_log(batch, batch.known())?;
     if log_ms == 0 {
-        // The first command of all sets the log time: no expiry may be reckoned from 1970.
+        // The very first command sets the log time, so that no expiry is computed from 1970.
         log_ms = proposal.wall_ms;
         batch.put(keys::log_time(), &LogTimeRow { ms: log_ms, version });
     }
@@ -223,7 +221,7 @@ fn operate(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
     }
 }
 
-/// Runs an operation and takes back what it wrote where it refused.
+/// Runs an operation and rolls back its writes if it is refused.
 fn settle<T>(
     context: &mut Context<'_, '_>,
     operation: impl FnOnce(&mut Context<'_, '_>) -> Applied<T>,
@@ -250,22 +248,23 @@ fn settle<T>(
     }
 }
 
-/// Does what a principal wants, or refuses it.
+/// Applies or refuses a client command.
 fn answer(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
     tree: Option<TenantId>,
 ) -> Result<Result<Answer, Failure>, RowsError> {
     let answer = settle(context, |c| client(c, command, tree))?;
-    // Of an old command nobody can tell whether it was taken before.
+    // For an old sequence number, it is unknown whether the command was applied earlier.
     if let Err(refused) = &answer
         && refused.code != ErrorCode::SequencePassed
     {
         let is_fault = refused.code.remedy() == Remedy::FixRequest;
-        // Whoever is told that it may pass sends the same again, and may have it taken. What was made of a file that is another by now is made anew.
+        // After a transient error the client resends the same command, which may then succeed. After a source
+        // file has changed, it builds a new command instead.
         let is_final = (is_fault || refused.code == ErrorCode::SourceChanged) && command.sequence > 0;
         let bytes = not_taken(context, command, is_final.then_some(Answer::Refused(refused.code)))?;
-        // Behind a link the gateway has the same done by itself.
+        // `is_link` is not the client's fault: the gateway retries at the link's target.
         if is_fault && refused.code != ErrorCode::IsLink {
             refused::note(context, &command.token, bytes)?;
         }
@@ -273,9 +272,11 @@ fn answer(
     Ok(answer)
 }
 
-/// What was stored for a command that is refused, or was done by another, is nobody's, and is collected. `answer`: what the command gives from now on
-/// whenever it comes. Where that is not certain it may still be taken as long as its session lives, and what came with it waits for the end of that. Gives its
+/// Queues the new copies of a refused or redundant command for garbage collection, and returns their size in
 /// bytes.
+///
+/// `answer` is the final reply, which is stored for any retry. With `None`, a retry may still succeed while
+/// the session lives, so the copies are kept until the session ends.
 fn not_taken(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
@@ -290,7 +291,7 @@ fn not_taken(
         return Ok(0);
     };
     if context.exists(&keys::answer(command.session, command.sequence))? {
-        // It came before.
+        // This is a duplicate of an earlier command.
         return Ok(0);
     }
     let until_ms = match answer {
@@ -321,7 +322,8 @@ fn client(context: &mut Context<'_, '_>, command: &ClientCommand, tree: Option<T
         }
         Admission::New(admitted) => admitted,
     };
-    // By the clock where the log time is behind it: what has expired must not hold again after a standstill.
+    // Use the wall clock if log time lags, so that an expired grant does not become valid again after
+    // downtime.
     visitor.may_act(context.batch, &command.action, context.wall_ms.max(context.log_ms))?;
     if command.action.changes_tree() {
         may_write(&who)?;
@@ -354,10 +356,10 @@ fn act(context: &mut Context<'_, '_>, command: &ClientCommand, who: &TokenRow) -
     }
 }
 
-/// The principal behind a token.
+/// Returns the principal that a token identifies.
 ///
 /// # Errors
-/// `unauthenticated` where there is none, or its time is over; `forbidden` where its tenant is suspended.
+/// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended.
 pub fn authenticate(rows: &dyn Rows, token: &super::command::TokenHash) -> Applied<TokenRow> {
     let Some(who) = read::<TokenRow>(rows, &keys::token(token))? else {
         return refuse(ErrorCode::Unauthenticated, "the bearer token is not known here");
@@ -376,10 +378,7 @@ pub fn authenticate(rows: &dyn Rows, token: &super::command::TokenHash) -> Appli
     Ok(who)
 }
 
-/// Whether a principal may change its tenant's tree.
-///
-/// # Errors
-/// `forbidden` where it may not.
+/// Fails with `forbidden` unless the principal has write access.
 pub(super) fn may_write(who: &TokenRow) -> Applied<()> {
     match who.access {
         Access::Write => Ok(()),
@@ -395,7 +394,8 @@ fn tick(context: &mut Context<'_, '_>) -> Reply {
     Reply::Ticked { log_ms: ms, behind_ms: context.wall_ms.saturating_sub(ms) }
 }
 
-/// There is no way back: what is there may be of the newer version already.
+/// Raises the state-machine version. It is never lowered, because rows of the newer version may already
+/// exist.
 fn agree_on(context: &mut Context<'_, '_>, version: u8) -> Result<Reply, RowsError> {
     let known = context.batch.known();
     if version > known {
@@ -408,8 +408,8 @@ fn agree_on(context: &mut Context<'_, '_>, version: u8) -> Result<Reply, RowsErr
     Ok(Reply::Swept { done: is_news.into(), more: false })
 }
 
-/// The log time never goes back, and follows a jump of the clock only step by step: a clock that is wrong for a
-/// moment must not end every session.
+/// Log time never decreases, and follows a clock jump only in bounded steps. A briefly wrong clock must not
+/// expire every session.
 fn advance(log_ms: u64, wall_ms: u64) -> u64 {
     wall_ms.clamp(log_ms, log_ms.saturating_add(LOG_TIME_JUMP_MAX.as_millis() as u64))
 }

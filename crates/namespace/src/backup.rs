@@ -1,7 +1,8 @@
-//! Backups of the metadata, and what they hold on to.
+//! Metadata backups and the copies that they pin.
 //!
-//! A backup refers to contents that may be removed the next day. So while one is kept, what is condemned stays where it is, under the
-//! time when that was; and it goes on to its end when no backup is kept that was begun before.
+//! A backup references contents that may be deleted later. While any backup is retained, copies marked for
+//! deletion are therefore pinned, keyed by the time of marking. A copy is unpinned once no backup that began
+//! before that time remains.
 
 use hay_common::audit::Action;
 use hay_common::ids::BackupId;
@@ -14,21 +15,17 @@ use crate::limits::BACKUPS_MAX;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{BackupRow, RestoredRow, Row};
 
-/// A backup that is kept.
+/// A retained backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kept {
-    /// Which.
     pub id: BackupId,
-    /// Since when, and until when.
+    /// The backup's start and expiry times.
     pub row: BackupRow,
-    /// These metadata came from it.
+    /// Whether the current metadata was restored from this backup.
     pub is_source: bool,
 }
 
-/// The backups that are kept.
-///
-/// # Errors
-/// When rows can't be read.
+/// Lists the retained backups.
 pub fn backups(rows: &dyn Rows) -> Result<Vec<Kept>, RowsError> {
     let source = read::<RestoredRow>(rows, &keys::restored())?.map(|row| row.backup);
     let mut kept = Vec::new();
@@ -41,14 +38,15 @@ pub fn backups(rows: &dyn Rows) -> Result<Vec<Kept>, RowsError> {
     Ok(kept)
 }
 
-/// Since when the oldest of them is kept.
+/// Returns the start time of the oldest retained backup.
 fn oldest_ms(rows: &dyn Rows) -> Result<Option<u64>, RowsError> {
     Ok(backups(rows)?.iter().map(|kept| kept.row.since_ms).min())
 }
 
-/// Keeps what is there now for a backup. `done: 0`: there are as many as there may be.
+/// Registers a backup, which pins the current contents. Replies `done: 0` if the limit on backups is reached.
 ///
-/// One that is known is kept for as long from now on, and never shorter than was said before: whoever asks again may have its rows made anew.
+/// For a known backup, extends the expiry to `keep_ms` from now but never shortens it, because a retry may
+/// export the rows again.
 pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -> Result<Reply, RowsError> {
     let expires_ms = context.lives_until(std::time::Duration::from_millis(keep_ms));
     if let Some(known) = context.read::<BackupRow>(&keys::backup(id))? {
@@ -68,7 +66,7 @@ pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -
     Ok(Reply::Swept { done: 1, more: false })
 }
 
-/// Forgets a backup. One that is not there is forgotten already.
+/// Releases a backup. Does nothing if the backup is unknown.
 pub(super) fn release(context: &mut Context<'_, '_>, id: BackupId) -> Result<Reply, RowsError> {
     let there = context.exists(&keys::backup(id))?;
     if there {
@@ -79,7 +77,7 @@ pub(super) fn release(context: &mut Context<'_, '_>, id: BackupId) -> Result<Rep
     Ok(Reply::Swept { done: there.into(), more: false })
 }
 
-/// Forgets backups whose time is over.
+/// Removes expired backups.
 pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<(), RowsError> {
     let is_over = |kept: &Kept| kept.row.expires_ms.is_some_and(|ms| ms <= context.log_ms);
     let over: Vec<Kept> = backups(context.batch)?.into_iter().filter(is_over).collect();
@@ -87,29 +85,26 @@ pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<(), RowsError> {
     Ok(())
 }
 
-/// Whether what is condemned now has to stay.
+/// Whether a copy marked for deletion now must be pinned.
 pub(super) fn pins(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(first(rows, &keys::all(Family::Backup), Order::Forward)?.is_some())
 }
 
-/// What no backup holds on to any more.
+/// Returns the key range of the pinned copies that no backup needs any more.
 fn let_go(rows: &dyn Rows) -> Result<std::ops::Range<Key>, RowsError> {
     Ok(match oldest_ms(rows)? {
         None => keys::all(Family::Pinned),
-        // What was condemned in the very moment when it was begun it may have.
+        // A backup may reference a copy that was marked in the same millisecond as the backup began.
         Some(oldest) => keys::until(Family::Pinned, oldest.saturating_sub(1)),
     })
 }
 
-/// Whether something could go on to its end.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any copy can be unpinned.
 pub fn is_any_let_go(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(first(rows, &let_go(rows)?, Order::Forward)?.is_some())
 }
 
-/// Lets condemned copies go on to their end, at most `max`, that no backup holds on to any more.
+/// Unpins up to `max` copies that no backup needs any more, so that they can be deleted.
 pub(super) fn unpin(context: &mut Context<'_, '_>, max: u32) -> Result<Reply, RowsError> {
     let (range, max) = (let_go(context.batch)?, max as usize);
     let mut free: Vec<(Key, Vec<u8>)> = Vec::new();

@@ -1,4 +1,4 @@
-//! What commands change, over rows that stay as they are.
+//! A write batch: pending changes layered over an unchanging view of the rows.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,19 +10,20 @@ use crate::schema::keys::Key;
 use crate::schema::often::Often;
 use crate::schema::values::{Row, STATE_VERSION};
 
-/// So many rows are kept decoded. They are looked through one after the other, and commands of one gateway for one tenant need eight.
+/// Maximum number of hot rows cached in decoded form. The cache is searched linearly, and commands from one
+/// gateway for one tenant need eight.
 const OFTEN_MAX: usize = 16;
 
-/// Changes over rows that stay as they are, until [`Batch::into_changes`] hands them out to be written at once.
-/// What a command wrote can be taken back before the next one.
+/// Pending changes over unchanging base rows, until [`Batch::into_changes`] returns them for one atomic
+/// write. A command's writes can be rolled back before the next command starts.
 pub struct Batch<'b> {
     base: &'b dyn Rows,
-    /// An empty value is no row: it stands for one that was changed in `often`.
+    /// An empty value is a placeholder for a row whose new value is in `often`, the hot-row cache.
     changes: BTreeMap<Key, Option<Vec<u8>>>,
     often: RefCell<Vec<(Key, Kept)>>,
     touched: Touched,
     undo: Vec<Undo>,
-    /// Keys are read and written through this.
+    /// The pending-rename overlay, which translates all keys that are read and written.
     lens: Option<Lens>,
     /// See [`Batch::take_misplaced`].
     misplaced: Option<Key>,
@@ -30,21 +31,21 @@ pub struct Batch<'b> {
     clock_ms: u64,
 }
 
-/// What was before a change.
+/// An undo record: the state before one change.
 enum Undo {
     Change(Key, Option<Option<Vec<u8>>>),
     Often(usize, Kept),
 }
 
-/// A row that is kept decoded.
+/// A slot in the cache of decoded hot rows.
 #[derive(Debug, Clone, Default)]
 enum Kept {
-    /// How it is stands elsewhere.
+    /// Not cached. The current value is in `changes` or the base rows.
     #[default]
     Nothing,
-    /// It was read, and not changed.
+    /// Read and unchanged.
     Read(Often),
-    /// It is what commands have made of it.
+    /// Changed by a command in this batch.
     Changed(Often),
 }
 
@@ -57,11 +58,11 @@ impl Kept {
     }
 }
 
-/// Tells of most keys that nothing was changed under them: commands mostly ask for what none of their batch has touched.
+/// A Bloom filter over the changed keys. Most lookups are for keys that the batch has not changed.
 struct Touched([u64; 64]);
 
 impl Touched {
-    /// Where the bit of a key is. Keys that differ mostly do so at their ends.
+    /// Returns the word index and bit mask for a key. Hashes the key's end, where keys usually differ.
     fn bit(key: &[u8]) -> (usize, u64) {
         let end = key.last_chunk::<8>().map_or(0, |end| u64::from_le_bytes(*end));
         let family = key.first().copied().unwrap_or_default();
@@ -76,7 +77,7 @@ impl Touched {
         }
     }
 
-    /// Whether something may have been changed there.
+    /// Whether the key may have been changed.
     fn may_hold(&self, key: &[u8]) -> bool {
         let (word, bit) = Self::bit(key);
         self.0.get(word).is_none_or(|word| word & bit != 0)
@@ -84,7 +85,7 @@ impl Touched {
 }
 
 impl<'b> Batch<'b> {
-    /// No changes over `base`.
+    /// Creates an empty batch over `base`.
     pub fn over(base: &'b dyn Rows) -> Self {
         Self {
             base,
@@ -99,36 +100,35 @@ impl<'b> Batch<'b> {
         }
     }
 
-    /// When the command that is applied now was proposed.
+    /// Sets the time at which the current command was proposed.
     pub fn set_clock(&mut self, clock_ms: u64) {
         self.clock_ms = clock_ms;
     }
 
-    /// For a program that knows versions up to `known` of what commands do; else it is this one.
+    /// Sets the highest supported state-machine version. The default is that of this build.
     pub fn knowing(self, known: u8) -> Self {
         Self { known, ..self }
     }
 
-    /// The newest version of what commands do that is known.
+    /// The highest supported state-machine version.
     pub fn known(&self) -> u8 {
         self.known
     }
 
-    /// From now on finds and leaves rows where the lens says.
+    /// Sets the pending-rename overlay through which later reads and writes go.
     pub fn look_through(&mut self, lens: Option<Lens>) {
         self.lens = lens;
     }
 
-    /// The key of a row that was written where the lens shows none: it was left out.
+    /// Takes the key of a write that was discarded because the pending-rename overlay has no location for it.
     pub fn take_misplaced(&mut self) -> Option<Key> {
         self.misplaced.take()
     }
 
-    /// Sets a row.
     pub fn put<R: Row>(&mut self, key: Key, row: &R) {
         let Some(often) = row.to_often() else { return self.change(key, Some(row.encode())) };
         match self.place_of(&key) {
-            // No lens has such rows elsewhere.
+            // The pending-rename overlay never relocates hot rows.
             Some(place) => {
                 if !self.keep_as(place, Kept::Changed(often)) {
                     self.set(key, Some(Vec::new()));
@@ -138,17 +138,16 @@ impl<'b> Batch<'b> {
         }
     }
 
-    /// Whether a row is set under a key, where that stands.
+    /// Whether the batch sets a row at this stored key. Bypasses the pending-rename overlay.
     pub fn sets(&self, key: &[u8]) -> bool {
         matches!(self.changes.get(key), Some(Some(_)))
     }
 
-    /// Removes a row.
     pub fn remove(&mut self, key: Key) {
         self.change(key, None);
     }
 
-    /// Gives a row another key.
+    /// Moves a row to another key.
     pub fn carry(&mut self, from: Key, to: Key, value: Vec<u8>) {
         self.change(from, None);
         self.change(to, Some(value));
@@ -177,7 +176,7 @@ impl<'b> Batch<'b> {
         self.undo.push(Undo::Change(key, before));
     }
 
-    /// Where a row is kept decoded. `None`: there are enough.
+    /// Finds or allocates the key's slot in the hot-row cache. Returns `None` if the cache is full.
     fn place_of(&mut self, key: &Key) -> Option<usize> {
         let often = self.often.get_mut();
         let known = often.iter().position(|(known, _)| known == key);
@@ -188,7 +187,7 @@ impl<'b> Batch<'b> {
         })
     }
 
-    /// Says whether the row had been changed before.
+    /// Replaces a cache slot. Returns whether the row had already been changed.
     fn keep_as(&mut self, place: usize, row: Kept) -> bool {
         let Some((_, there)) = self.often.get_mut().get_mut(place) else { return false };
         let before = std::mem::replace(there, row);
@@ -197,12 +196,12 @@ impl<'b> Batch<'b> {
         was_changed
     }
 
-    /// Keeps what was changed since the last call of this or of [`Batch::take_back`].
+    /// Accepts the changes made since the last call of this method or [`Batch::take_back`].
     pub fn keep(&mut self) {
         self.undo.clear();
     }
 
-    /// Takes back what was changed since the last call of this or of [`Batch::keep`].
+    /// Rolls back the changes made since the last call of this method or [`Batch::keep`].
     pub fn take_back(&mut self) {
         while let Some(undo) = self.undo.pop() {
             match undo {
@@ -217,7 +216,7 @@ impl<'b> Batch<'b> {
         }
     }
 
-    /// All changes: rows to set, and keys (with `None`) to remove.
+    /// Returns all changes: rows to set, and keys to remove (with `None`).
     pub fn into_changes(mut self) -> BTreeMap<Key, Option<Vec<u8>>> {
         for (key, row) in self.often.into_inner() {
             if let Kept::Changed(row) = row {
@@ -227,7 +226,7 @@ impl<'b> Batch<'b> {
         self.changes
     }
 
-    /// The row that a value of `changes` is, or stands for.
+    /// Returns the encoded row for a value in `changes`, resolving a placeholder.
     fn value(&self, key: &[u8], change: &[u8]) -> Vec<u8> {
         let often = if change.is_empty() { self.often(key) } else { None };
         often.map_or_else(|| change.to_vec(), |row| row.encode())
@@ -264,7 +263,7 @@ impl Rows for Batch<'_> {
     }
 
     fn note(&self, key: &[u8], row: Often) {
-        // What stands among the changes may be taken back.
+        // Do not cache a pending change as read, because it may be rolled back.
         if self.touched.may_hold(key) && self.changes.contains_key(key) {
             return;
         }
@@ -281,7 +280,7 @@ impl Rows for Batch<'_> {
     }
 }
 
-/// The rows of a batch where they stand.
+/// A view of a batch by stored keys, without the pending-rename overlay.
 struct Standing<'s, 'b>(&'s Batch<'b>);
 
 impl Standing<'_, '_> {
@@ -312,7 +311,7 @@ impl Rows for Standing<'_, '_> {
         let mut at = Position::of(range, order);
         let mut stopped = false;
         self.0.base.walk(range, order, &mut |key, value| {
-            // First the changes that come before this row, then the row itself unless it was changed.
+            // Visit the changes that precede this row, then the row itself or its replacement.
             loop {
                 match at.next_in(&self.0.changes) {
                     Some((changed, change)) if is_before(changed, key, order) => {
@@ -357,7 +356,7 @@ mod tests {
     use crate::schema::keys;
     use crate::schema::values::FeedRow;
 
-    /// Rows are set, removed and carried in any order, and commands taken back; there are more of them than are kept decoded.
+    /// Applies random puts, removals, moves and rollbacks to more rows than the hot-row cache holds.
     #[test]
     fn whatever_is_kept_decoded_is_as_it_would_be_otherwise() {
         let random = SeededRandom::shared(5);

@@ -1,4 +1,5 @@
-//! How files are cut into chunks, by directory (docs/design/large-files.md). The filer says what is wanted where; gateways cut.
+//! Per-directory chunking policies (docs/design/large-files.md). The filer stores the policies, and gateways
+//! do the chunking.
 
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
@@ -18,21 +19,22 @@ use crate::schema::keys;
 use crate::schema::said::{Said, nearest};
 use crate::schema::values::{Answer, TokenRow};
 
-/// From this version of what commands do on there is this.
+/// First state-machine version with chunking policies.
 pub const SINCE: u8 = 4;
 
-/// Says how files are cut that come to a directory.
+/// Sets the chunking policy for new files in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetChunking {
-    /// The tenant or the shared namespace in whose tree it is.
+    /// The tenant or shared namespace that contains the directory.
     pub tenant: TenantId,
-    /// Empty for the root, else with a slash at the end.
+    /// Empty for the root; otherwise ends in a slash.
     pub path: String,
-    /// `None`: as in the directory above.
+    /// `None` inherits the parent directory's policy.
     pub chunking: Option<Chunking>,
 }
 
-/// How a file is to be cut that comes to a path. `size`: its bytes, if that is known. Few are large enough to be cut at all.
+/// Returns the chunking policy for a new file at `path`. `size` is its length in bytes, if known. Most files
+/// are too small to be split, and need no lookup.
 pub(super) fn wanted(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -46,13 +48,13 @@ pub(super) fn wanted(
     Ok(row.and_then(|row| nearest(&row.directories, path).map(|said| said.how)).unwrap_or_default())
 }
 
-/// What is said of a path, and all that is said in its tree.
+/// The policy that applies to a path, and all policies of its tree.
 pub type ChunkingAtPath = (Option<Said<Chunking>>, Vec<Said<Chunking>>);
 
-/// What holds at a path.
+/// Returns the chunking policy that applies to a path.
 ///
 /// # Errors
-/// `unauthenticated`; `forbidden` to users who do not manage their tenant; `not_found` to guests.
+/// `unauthenticated`; `forbidden` for users who do not manage their tenant; `not_found` for other tenants.
 pub fn at_path(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<ChunkingAtPath> {
     let who = enter(rows, caller)?;
     acts_for_tenant(&who)?;
@@ -60,7 +62,7 @@ pub fn at_path(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<ChunkingA
     Ok((nearest(&directories, path).cloned(), directories))
 }
 
-/// Says how files are cut that come to a directory. What is there stays as it is.
+/// Sets a directory's chunking policy. Existing files are not changed.
 pub(super) fn set(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &SetChunking) -> Applied<Answer> {
     let tenant = wanted.tenant;
     if !context.exists(&keys::tenant(tenant))? {
@@ -81,7 +83,7 @@ fn keep(context: &mut Context<'_, '_>, tenant: TenantId, row: &ChunkingRow) {
     }
 }
 
-/// What is said of a directory goes with it to its new name.
+/// Moves the policies of a renamed directory to its new path.
 pub(super) fn renamed(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -96,7 +98,7 @@ pub(super) fn renamed(
     Ok(())
 }
 
-/// Directories of these paths are gone, and what was said of them.
+/// Removes the policies of deleted directories.
 pub(super) fn removed(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -110,7 +112,7 @@ pub(super) fn removed(
     Ok(())
 }
 
-/// Forgets what is said of the tree of a tenant that ends.
+/// Removes all policies of a deleted tenant.
 pub(super) fn end(context: &mut Context<'_, '_>, tenant: TenantId) {
     context.batch.remove(chunking(tenant));
 }

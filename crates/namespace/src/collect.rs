@@ -1,9 +1,10 @@
-//! The end of a copy that no tenant points to: live → condemned → gone. While a backup is kept that may refer to it, it goes no further
-//! than condemned: see [`super::backup`].
+//! Garbage collection of unreferenced copies: live → `Condemned` (marked for deletion) → gone. A marked copy
+//! is not deleted while a retained backup may reference it: see [`super::backup`].
 //!
-//! A copy is condemned by the log, in which every reference stands too: so none can come back unseen, and from then on none can
-//! come at all. Only then are its needles deleted, and only when no server has them any more is the copy forgotten. Whoever does
-//! that may end between any two steps: the rows say what is left to do, and each step may be done twice.
+//! Marks and references are ordered by the same log, so no reference is missed, and a marked copy never gains
+//! one. Its needles are deleted only after the mark, and its row is removed only once no server has them. The
+//! collector may crash between any two steps: the rows record the remaining work, and each step is
+//! idempotent.
 
 use std::ops::Range;
 
@@ -20,33 +21,31 @@ use super::staging;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{CollectedRow, CondemnedRow, CopyRow, QueueBeginRow, Row};
 
-/// A condemned copy and where its needle is, or was.
+/// A copy that is marked for deletion, with the location of its needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CondemnedCopy {
-    /// Of which content.
     pub hash: ContentHash,
-    /// Which copy.
     pub copy: CopyId,
-    /// In which volume.
     pub volume: VolumeId,
     /// The needle's cookie.
     pub cookie: Cookie,
 }
 
-/// Until when a copy must have lost its last holder to be condemned now. `None`: the log has not lived that long.
+/// Copies that became unreferenced up to the returned time can be marked now. `None` if log time is below the
+/// grace period.
 fn due_until(rows: &dyn Rows, grace_ms: u64) -> Result<Option<u64>, RowsError> {
     Ok(log_time(rows)?.checked_sub(grace_ms))
 }
 
-/// Those rows of the delete queue that are in `range`, without what was taken from its front. An engine passes over each row that was removed
-/// until it has written its files anew, and after a large tree is gone that is millions for each look.
+/// Narrows a range of the delete queue to exclude its already consumed front. An engine scans over tombstones
+/// until they are compacted away, and after a large tree is deleted there are millions of them.
 fn queued(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
     let begin = read::<QueueBeginRow>(rows, &keys::queue_begin())?.map(|row| row.key).unwrap_or_default();
     Ok(begin.max(range.start).min(range.end.clone())..range.end)
 }
 
-/// Condemns copies of the delete queue, at most `max`, that nobody has pointed to for `grace_ms`. One that somebody points to again
-/// leaves the queue.
+/// Processes up to `max` queued copies whose grace period `grace_ms` has passed, and marks them for deletion.
+/// A copy that is referenced again just leaves the queue.
 pub(super) fn condemn(context: &mut Context<'_, '_>, grace_ms: u64, max: u32) -> Result<Reply, RowsError> {
     let Some(until_ms) = due_until(context.batch, grace_ms)? else {
         return Ok(Reply::Swept { done: 0, more: false });
@@ -57,7 +56,7 @@ pub(super) fn condemn(context: &mut Context<'_, '_>, grace_ms: u64, max: u32) ->
     let next = if due.len() > max { due.pop() } else { None };
     let more = next.is_some();
     if !due.is_empty() {
-        // Others may still come at the log time that it is now, in any place.
+        // More rows can still be queued at the current log time, in any key order.
         let key = next.unwrap_or(range.end).min(keys::since(Family::DeleteQueue, context.log_ms));
         context.batch.put(keys::queue_begin(), &QueueBeginRow { key });
     }
@@ -75,12 +74,12 @@ pub(super) fn condemn(context: &mut Context<'_, '_>, grace_ms: u64, max: u32) ->
 fn condemn_one(context: &mut Context<'_, '_>, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
     let key = keys::copy(hash, copy);
     let Some(mut row) = context.read::<CopyRow>(&key)? else { return Ok(false) };
-    // It may stand in the queue twice: once for each time that its last holder left.
+    // A copy can be queued more than once, each time it loses its last reference.
     if row.copy.state == CopyState::Condemned || is_held(context.batch, copy)? {
         return Ok(false);
     }
     let Location::Volume { volume, cookie } = row.copy.location else {
-        // There is no needle.
+        // A staged copy has no needle.
         return staging::forget(context, hash, &row.copy);
     };
     row.copy.state = CopyState::Condemned;
@@ -98,15 +97,13 @@ fn condemn_one(context: &mut Context<'_, '_>, hash: &ContentHash, copy: CopyId) 
     Ok(true)
 }
 
-/// Whether some tenant points to a copy.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any tenant references a copy.
 pub fn is_held(rows: &dyn Rows, copy: CopyId) -> Result<bool, RowsError> {
     Ok(first(rows, &keys::holders(copy), Order::Forward)?.is_some())
 }
 
-/// Forgets copies whose needles are gone. Only what is still condemned, and where it was said to be.
+/// Removes the rows of copies whose needles have been deleted. Skips a copy that is no longer marked or has a
+/// different location.
 pub(super) fn forget(context: &mut Context<'_, '_>, copies: &[CondemnedCopy]) -> Result<Reply, RowsError> {
     let mut done = 0;
     for CondemnedCopy { hash, copy, volume, cookie } in copies {
@@ -125,7 +122,7 @@ pub(super) fn forget(context: &mut Context<'_, '_>, copies: &[CondemnedCopy]) ->
     Ok(Reply::Swept { done, more: false })
 }
 
-/// Counts a condemned copy that is gone.
+/// Updates the counters for a copy that has been collected.
 fn forgotten(context: &mut Context<'_, '_>, row: &CopyRow) -> Result<(), RowsError> {
     let bytes = u64::from(row.copy.stored_bytes);
     context.count(|c| {
@@ -147,10 +144,7 @@ fn change(context: &mut Context<'_, '_>, change: impl FnOnce(&mut CollectedRow))
     Ok(())
 }
 
-/// Whether a copy could be condemned now: a look is cheap, a command is a sync.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any copy is due to be marked. Checking first avoids a command, which costs a sync.
 pub fn is_due(rows: &dyn Rows, grace_ms: u64) -> Result<bool, RowsError> {
     match due_until(rows, grace_ms)? {
         Some(until_ms) => {
@@ -161,26 +155,24 @@ pub fn is_due(rows: &dyn Rows, grace_ms: u64) -> Result<bool, RowsError> {
     }
 }
 
-/// Where a pass over the condemned copies goes on.
+/// A position in a scan of the marked copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor(Key);
 
 impl Cursor {
-    /// At the first.
+    /// The start of the scan.
     pub fn start() -> Self {
         Self(keys::all(Family::Condemned).start)
     }
 
-    /// After all of a volume.
+    /// The position after all copies in a volume.
     pub fn after(volume: VolumeId) -> Self {
         Self(keys::condemned_in(volume).end)
     }
 }
 
-/// Condemned copies of the next volume that has some, at most `max`, and where to go on after them. `None` at the end.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns up to `max` marked copies from the next volume that has any, and the cursor after them. Returns
+/// `None` at the end.
 pub fn condemned(
     rows: &dyn Rows,
     from: &Cursor,
@@ -203,15 +195,13 @@ pub fn condemned(
     Ok((!found.is_empty()).then_some((found, next)))
 }
 
-/// Those of some condemned copies that are still there, each with the key of its needle.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns those of `copies` that still exist, each with its needle key.
 pub fn needles(
     rows: &dyn Rows,
     copies: Vec<CondemnedCopy>,
 ) -> Result<Vec<(CondemnedCopy, NeedleKey)>, RowsError> {
-    // An encrypted one's is its own, also when its secret is gone.
+    // An encrypted copy's needle key is stored in its row, so it is available even after the secret is
+    // destroyed.
     rows.look_ahead(copies.iter().map(|copy| keys::copy(&copy.hash, copy.copy)).collect())?;
     let mut found = Vec::with_capacity(copies.len());
     for copy in copies {
@@ -221,19 +211,16 @@ pub fn needles(
     Ok(found)
 }
 
-/// What waits to be collected.
+/// Garbage collection statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Garbage {
-    /// What is being collected, and what was.
+    /// Counts of the copies that are marked and of those already collected.
     pub collected: CollectedRow,
-    /// For how long nobody has pointed to the copy that waits longest to be condemned, in ms of log time.
+    /// Age of the oldest copy in the delete queue, in ms of log time.
     pub oldest_ms: Option<u64>,
 }
 
-/// What waits to be collected.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the garbage collection statistics.
 pub fn garbage(rows: &dyn Rows) -> Result<Garbage, RowsError> {
     let oldest = first(rows, &queued(rows, keys::all(Family::DeleteQueue))?, Order::Forward)?;
     let since = oldest.and_then(|(key, _)| keys::timed(&key));

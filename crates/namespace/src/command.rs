@@ -1,7 +1,7 @@
-//! What is written to the log: commands, and the replies that applying them gives.
+//! The commands that are written to the log, and the replies that applying them produces.
 //!
-//! A command carries the time and the ids that it needs: applying it asks nobody. Stored as a version byte and
-//! postcard, so enums grow at their ends only.
+//! A command carries the time and all ids that it needs, so applying it is deterministic. The encoding is a
+//! version byte followed by postcard, so enum variants may only be appended.
 
 use std::fmt;
 
@@ -38,12 +38,11 @@ impl fmt::Debug for TokenHash {
     }
 }
 
-/// Who asks, and in whose tree.
+/// The caller of a request and the tree that it addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Caller {
-    /// Who.
     pub token: TokenHash,
-    /// Instead of the tree of the token's own tenant. Only administrators may.
+    /// The tree to use instead of that of the token's own tenant. Requires a grant or an administrator.
     pub tree: Option<TenantId>,
 }
 
@@ -53,153 +52,143 @@ impl From<&TokenHash> for Caller {
     }
 }
 
-/// A command and the moment when it was proposed.
+/// A command with the time at which it was proposed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The proposer's wall clock, in ms since 1970.
+    /// The proposer's wall clock, in ms since the Unix epoch.
     pub wall_ms: u64,
-    /// What is to be done.
     pub op: Op,
 }
 
-/// What is to be done.
+/// An operation on the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// Something that a gateway sends on behalf of a principal; applied once.
+    /// A command that a gateway sends on behalf of a principal. Applied at most once.
     Client(ClientCommand),
     /// Opens ingest sessions under these ids.
     OpenSessions {
         /// Random ids.
         sessions: Vec<SessionId>,
     },
-    /// Moves the log time on.
+    /// Advances the log time.
     Tick,
-    /// Drops some references of manifests that nothing counts on any more.
+    /// Releases a batch of the chunk references of manifests that are no longer used.
     Drain,
-    /// Forgets some sessions, answers and unpublished manifests whose time is over.
+    /// Removes a batch of expired sessions, stored replies and unpublished manifests.
     Expire,
-    /// Makes a tenant and its administrator, where they are not there yet.
+    /// Creates a tenant and its administrator, unless they exist.
     Bootstrap(Bootstrap),
-    /// Condemns copies that no tenant has pointed to for a while.
+    /// Marks copies for deletion that have been unreferenced for the grace period.
     Condemn {
-        /// How long, in ms of log time.
+        /// The grace period, in ms of log time.
         grace_ms: u64,
-        /// So many rows of the delete queue at most.
+        /// Maximum number of delete queue rows to process.
         max: u32,
     },
-    /// Forgets condemned copies whose needles are on no server any more.
+    /// Removes the rows of marked copies whose needles have been deleted from all servers.
     Forget {
-        /// Which.
         copies: Vec<CondemnedCopy>,
     },
-    /// Has tenants point to one copy of a content that point to another.
+    /// Moves tenants' references from one copy of a content to another.
     Merge(Merge),
-    /// As [`Op::Client`], in the tree of a tenant that an administrator names.
+    /// Like [`Op::Client`], but in another tenant's tree.
     ClientIn {
-        /// Whose.
         tree: TenantId,
-        /// What.
         command: ClientCommand,
     },
-    /// Removes some of what deleted tenants had.
+    /// Removes a batch of the data of deleted tenants.
     ClearTenants,
-    /// Carries some rows of a directory that has a new name over to it.
+    /// Moves a batch of the rows of a pending directory rename to the new path.
     Carry {
-        /// Whose.
         tenant: TenantId,
-        /// At most so many.
+        /// Maximum number of entries to move.
         entries: u32,
     },
-    /// Forgets changes that were kept for long enough.
+    /// Removes expired change-feed records.
     ForgetChanges {
-        /// How long that is, in ms of log time.
+        /// The retention period, in ms of log time.
         kept_ms: u64,
-        /// So many at most.
+        /// Maximum number of records to remove.
         max: u32,
     },
-    /// Keeps for a backup what it refers to.
+    /// Registers a backup, which pins the copies that it references.
     BeginBackup {
-        /// Which. Random.
+        /// A random id.
         id: BackupId,
-        /// For how long, in ms of log time.
+        /// How long to retain the backup, in ms of log time.
         keep_ms: u64,
     },
-    /// Keeps nothing more for a backup.
+    /// Releases a backup and its pins.
     ReleaseBackup {
-        /// Which.
         id: BackupId,
     },
-    /// Lets condemned copies go that no backup holds on to any more.
+    /// Unpins marked copies that no backup needs any more.
     Unpin {
-        /// So many at most.
+        /// Maximum number of copies to unpin.
         max: u32,
     },
-    /// Sets rows as another engine held them: for metadata that is brought over from one.
+    /// Writes raw rows, to migrate metadata from another engine.
     Load {
         /// Keys and values.
         rows: Vec<(Vec<u8>, Vec<u8>)>,
     },
-    /// Has all filers do from the next command on what commands do in a newer version. Only where all of them know it.
+    /// Raises the state-machine version, starting with the next command. All filers must support the version.
     AgreeOn {
         /// See [`crate::schema::values::STATE_VERSION`].
         version: u8,
     },
-    /// Records where a part of a backup stands, so that it is kept as long as the backup.
+    /// Records the location of a backup part, so that it is kept as long as the backup.
     StoreBackupPart {
-        /// Of which backup.
         id: BackupId,
         /// See [`hay_common::backup::BackupPart::number`].
         number: u32,
-        /// Its needle.
+        /// The part's needle.
         copy: Copy,
     },
-    /// Has staged copies be in volumes from now on.
+    /// Records that staged copies have moved to volumes.
     Pack {
-        /// Where.
         packed: Vec<Packed>,
     },
-    /// Something that the audit log tells of, and for whom it is done.
+    /// An audited operation with its caller.
     Audited(Audited),
-    /// Writes down what was refused.
+    /// Records denied requests in the audit log.
     NoteDenials {
-        /// What, to whom and how often.
+        /// Denial counts by caller, action and outcome.
         denied: Vec<Denied<TokenHash>>,
-        /// Records that a chain of them has at most.
+        /// Maximum number of records in each chain of denials.
         kept_max: u32,
     },
-    /// Forgets records of the audit log that were kept for long enough.
+    /// Removes expired audit records.
     ForgetAudit {
-        /// How long that is, in ms of log time.
+        /// The retention period, in ms of log time.
         kept_ms: u64,
-        /// So many at most.
+        /// Maximum number of records to remove.
         max: u32,
     },
-    /// Tells a tenant that somebody else reads a file of its: the one for whom this is done. See [`super::audit::GUESTS_SINCE`].
+    /// Audits a cross-tenant read by the caller of the enclosing `Audited`. See
+    /// [`super::audit::GUESTS_SINCE`].
     NoteRead(GuestRead),
-    /// Tells a tenant that others read files of its. See [`super::audit::READS_SINCE`].
+    /// Audits a batch of cross-tenant reads. See [`super::audit::READS_SINCE`].
     NoteReads {
-        /// Whose files they are.
+        /// The tenant that owns the files.
         tree: TenantId,
-        /// Who reads which.
         reads: Vec<ReadBy>,
     },
-    /// Something that may count on what other tenants have stored. See [`super::across`].
+    /// An operation that may reference other tenants' copies. See [`super::across`].
     AcrossTenants(Box<Op>),
-    /// Counts what tenants use, and who pays for what. See [`super::charging::SINCE`].
+    /// Meters usage and computes charges. See [`super::charging::SINCE`].
     Meter(Metering),
-    /// Takes over what gateways have done about keys of encrypted contents. See [`super::encryption::SINCE`].
+    /// Stores the results of a gateway's work on encryption keys. See [`super::encryption::SINCE`].
     KeepKeys(KeepKeys),
-    /// Has a large file share a leaf of its list with others. See [`super::leaves::SINCE`].
+    /// Converts one leaf of a large file's manifest to a shared leaf. See [`super::leaves::SINCE`].
     Fold {
-        /// Whose.
         tenant: TenantId,
-        /// Which list.
         manifest: ManifestId,
     },
 }
 
 impl Op {
-    /// What is done, whomever it is done for.
+    /// Returns the operation without its `Audited` and `AcrossTenants` wrappers.
     pub fn bare(&self) -> &Self {
         match self {
             Self::Audited(audited) => audited.op.bare(),
@@ -209,268 +198,246 @@ impl Op {
     }
 }
 
-/// Something that the audit log tells of.
+/// An operation that is recorded in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audited {
-    /// Who asked for it.
+    /// The caller's token.
     pub by: TokenHash,
-    /// With which request.
+    /// The request id.
     pub request: Option<u64>,
-    /// What is done.
     pub op: Box<Op>,
 }
 
-/// A command of a principal.
+/// A command sent on behalf of a principal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientCommand {
-    /// Who.
     pub token: TokenHash,
-    /// In which session of the gateway.
+    /// The gateway's session.
     pub session: SessionId,
-    /// From 1; each takes effect at most once in its session.
+    /// Starts at 1. Each number takes effect at most once in its session.
     pub sequence: u64,
-    /// What.
     pub action: Action,
 }
 
-/// What a principal may change.
+/// The changes that a principal can request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Makes a file appear, or replaces it.
+    /// Creates or replaces a file.
     PutFile(PutFile),
     /// Adds chunks to an unpublished manifest.
     AddReferences(AddReferences),
-    /// Gives an unpublished manifest up.
+    /// Discards an unpublished manifest.
     AbandonManifest {
-        /// Which.
         manifest: ManifestId,
     },
-    /// Makes a directory and those above it.
+    /// Creates a directory and its missing parents.
     MakeDirectory(MakeDirectory),
     /// Removes a file or a directory.
     Delete(Delete),
-    /// Says that a copy which the tenant uses was found damaged, or missing.
+    /// Reports that a copy which the tenant uses is damaged or missing.
     ReportDamaged {
-        /// Of which content.
         hash: ContentHash,
-        /// Which copy.
         copy: CopyId,
     },
-    /// Changes who there is: tenants and their keys.
+    /// Administers tenants, keys and users.
     Administer(Administer),
-    /// Gives a file or a directory another name.
+    /// Renames a file or a directory.
     Rename(Rename),
-    /// As [`Action::PutFile`], with the bytes.
+    /// Like [`Action::PutFile`], with the bytes included in the command.
     PutStaged(PutStaged),
-    /// Lets others do something in the tree, or no longer. See [`crate::schema::values::PERMISSIONS_SINCE`].
+    /// Grants or revokes a permission. See [`crate::schema::values::PERMISSIONS_SINCE`].
     Permit(Permit),
-    /// Lets other tenants import something, ends that, or imports.
+    /// Creates, revokes or imports a share.
     Sharing(Sharing),
-    /// Goes on with an upload that takes several requests. See [`super::uploads::SINCE`].
+    /// A step of a resumable upload. See [`super::uploads::SINCE`].
     Upload(Uploading),
-    /// Makes a file of others. See [`super::compose::SINCE`].
+    /// Builds a file from existing files. See [`super::compose::SINCE`].
     Compose(Compose),
-    /// Gives up what was stored for an upload that comes to nothing. See [`super::refused::SINCE`].
+    /// Discards the chunks stored for a failed upload. See [`super::refused::SINCE`].
     Discard(Discard),
-    /// Goes on with [`Action::Delete`], if it is still this directory that has the path. See [`super::delete::SINCE`].
+    /// Continues an [`Action::Delete`], if the path still names this directory. See [`super::delete::SINCE`].
     DeleteRest(EntryId, Delete),
 }
 
-/// `If-Match` and `If-None-Match`. Empty: no condition.
+/// The preconditions `If-Match` and `If-None-Match`. The default has none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Condition {
-    /// The entry must have one of these.
+    /// The entry's ETag must be one of these.
     pub if_match: Vec<ContentHash>,
     /// The entry must exist.
     pub if_match_any: bool,
-    /// The entry must not have one of these.
+    /// The entry's ETag must not be one of these.
     pub if_none_match: Vec<ContentHash>,
     /// The entry must not exist.
     pub if_none_match_any: bool,
 }
 
-/// What a client asked to have done only once.
+/// Identifies a request that the client wants applied only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotency {
     /// The client's `Idempotency-Key`.
     pub key: String,
-    /// SHA-256 of what makes the request what it is.
+    /// SHA-256 of the request's identifying fields.
     pub fingerprint: [u8; 32],
 }
 
 impl Idempotency {
-    /// In the place of a fingerprint that is not known yet.
+    /// Placeholder for a fingerprint that is not known yet.
     pub const OPEN: [u8; 32] = [0; 32];
 }
 
-/// A chunk that a command counts on.
+/// A chunk that a command references.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkRef {
-    /// The chunk.
     pub chunk: Chunk,
-    /// A copy that was appended for it. Without one the tenant must own the content already.
+    /// The copy that was appended for the chunk. Without one, the tenant must already own the content.
     pub new_copy: Option<Copy>,
 }
 
-/// What a file is to hold.
+/// The content of a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewContent {
-    /// Nothing.
+    /// An empty file.
     Empty,
     /// One chunk.
     Chunk(ChunkRef),
-    /// The chunks of a manifest that is complete.
+    /// The chunks of a complete manifest.
     Manifest {
-        /// Which.
         id: ManifestId,
-        /// The hash of its root.
+        /// The root of the manifest's hash tree.
         root: ContentHash,
-        /// Chunks.
         chunk_count: u32,
-        /// Bytes.
+        /// Size in bytes.
         size: u64,
     },
 }
 
-/// Makes a file appear, or replaces it.
+/// Creates or replaces a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutFile {
-    /// Where.
     pub path: String,
-    /// If.
     pub condition: Condition,
     /// The media type.
     pub content_type: Option<String>,
-    /// Lower-case names, sorted, unique.
+    /// Names are lower-case, sorted and unique.
     pub user_metadata: Vec<(String, String)>,
     /// The id of the entry, if it is new.
     pub entry_id: EntryId,
-    /// Parents that are made get this plus 0, 1 … from the innermost outwards. Random.
+    /// Random. Missing parents get this value plus 0, 1, … as their ids, from the innermost outwards.
     pub directory_seed: u128,
-    /// What it holds.
     pub content: NewContent,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
-/// Adds chunks to an unpublished manifest, and makes it where it is not there yet.
+/// Adds chunks to an unpublished manifest, creating it if necessary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddReferences {
-    /// Which.
     pub manifest: ManifestId,
     /// The number of the first chunk.
     pub first_number: u32,
-    /// Where it begins in the file, in bytes.
+    /// The byte offset of the first chunk in the file.
     pub first_offset: u64,
-    /// In the order of the file.
+    /// In file order.
     pub chunks: Vec<ChunkRef>,
 }
 
-/// Makes a directory and those above it.
+/// Creates a directory and its missing parents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MakeDirectory {
-    /// Where.
     pub path: String,
-    /// Its id, if it is new.
+    /// The id of the directory, if it is new.
     pub entry_id: EntryId,
     /// As in [`PutFile::directory_seed`].
     pub directory_seed: u128,
-    /// Whether one that is there is no error.
+    /// Succeed if the directory already exists.
     pub exist_ok: bool,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
 /// Removes a file or a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {
-    /// Where.
     pub path: String,
-    /// If.
     pub condition: Condition,
-    /// With all that is below.
+    /// Also remove everything below a directory.
     pub recursive: bool,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
-/// Gives a file, or a directory with all that is below, another name. The entries keep their ids.
+/// Renames a file, or a directory with everything below it. The entries keep their ids.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rename {
-    /// What.
     pub from: String,
-    /// Its new name: a directory's ends in a slash, too.
+    /// The new path. For a directory it ends in a slash, like `from`.
     pub to: String,
-    /// Whether a file or an empty directory that is there may go.
+    /// Whether an existing file or empty directory at `to` may be replaced.
     pub replace: bool,
-    /// What must hold at `from`.
+    /// The precondition on `from`.
     pub condition: Condition,
     /// As in [`PutFile::directory_seed`].
     pub directory_seed: u128,
-    /// Up to so many entries are carried over with the command; more follow in the background.
+    /// Maximum number of entries that the command itself moves. A larger directory is moved in the
+    /// background.
     pub at_once: u32,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
-/// Makes a tenant and its administrator. What is there already stays as it is.
+/// Creates a tenant and its administrator. Existing ones are left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
-    /// The tenant's name.
     pub tenant_name: String,
-    /// Its id, if it is new.
+    /// The tenant's id, if it is new.
     pub tenant: TenantId,
-    /// The id of its root, if it is new.
+    /// The id of the tenant's root directory, if it is new.
     pub root: EntryId,
     /// The administrator's id, if the token is new.
     pub principal: PrincipalId,
-    /// The administrator's token.
     pub token: TokenHash,
 }
 
-/// What applying a proposal gives.
+/// The result of applying a proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// To a client's command.
+    /// Reply to a client command.
     Client(Result<Answer, Failure>),
-    /// To [`Op::OpenSessions`]: when they are over, and the log time now, in ms.
+    /// Reply to [`Op::OpenSessions`].
     Sessions(Result<SessionsOpened, Failure>),
-    /// To [`Op::Tick`].
+    /// Reply to [`Op::Tick`].
     Ticked {
-        /// The log time now, in ms.
+        /// The current log time, in ms.
         log_ms: u64,
-        /// By how much the proposer's clock is still ahead, in ms: more than 0 where the jump was cut.
+        /// How far log time still lags the proposer's clock, in ms. Nonzero if the step was capped.
         behind_ms: u64,
     },
-    /// To [`Op::Drain`], [`Op::Expire`], [`Op::Condemn`], [`Op::Forget`], [`Op::Merge`] and whatever else sweeps.
+    /// Reply to [`Op::Drain`], [`Op::Expire`], [`Op::Condemn`], [`Op::Forget`], [`Op::Merge`] and other
+    /// background operations.
     Swept {
-        /// References dropped, rows forgotten, copies that went on to the next state of their life, or tenants
-        /// that have another copy.
+        /// Number of items processed: references dropped, rows removed, copies advanced to their next state,
+        /// or tenants moved to another copy.
         done: u64,
-        /// Whether some are left.
+        /// Whether work remains.
         more: bool,
     },
-    /// To [`Op::Bootstrap`].
+    /// Reply to [`Op::Bootstrap`].
     Bootstrapped(Result<Bootstrapped, Failure>),
 }
 
-/// Sessions that are open.
+/// The result of opening sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionsOpened {
-    /// In log time, ms.
+    /// When the sessions expire, in ms of log time.
     pub expires_ms: u64,
-    /// The log time now, ms.
+    /// The current log time, in ms.
     pub log_ms: u64,
 }
 
-/// Who is there after a bootstrap.
+/// The result of a bootstrap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrapped {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The principal behind the token.
+    /// The principal that the token identifies.
     pub principal: PrincipalId,
-    /// Whether the tenant was made by this command.
+    /// Whether this command created the tenant.
     pub created: bool,
 }
 
@@ -489,21 +456,21 @@ impl Row for Reply {
     const NAME: &'static str = "log reply";
 }
 
-/// As it stands in the log.
+/// Encodes a value for the log.
 pub fn encode<T: Row + DeserializeOwned>(what: &T) -> Bytes {
     Bytes::from(what.encode())
 }
 
-/// Reads what [`encode`] wrote.
+/// Decodes what [`encode`] wrote.
 ///
 /// # Errors
-/// Says whether it is damaged or newer.
+/// The error distinguishes corrupt data from a newer format.
 pub fn decode<T: Row>(bytes: &[u8]) -> Result<T, DecodeRowError> {
     T::decode(bytes)
 }
 
 impl Action {
-    /// Whether it may make the store grow.
+    /// Whether the action may increase the space used.
     pub fn grows(&self) -> bool {
         match self {
             Self::PutFile(_)
@@ -512,7 +479,7 @@ impl Action {
             | Self::MakeDirectory(_)
             | Self::Compose(_)
             | Self::Rename(_) => true,
-            // Also on a full disk something can be taken back.
+            // Revocation must work even on a full disk.
             Self::Sharing(wanted) => !matches!(wanted.change, SharingChange::Revoke(_)),
             Self::AbandonManifest { .. }
             | Self::Delete(_)
@@ -525,12 +492,13 @@ impl Action {
         }
     }
 
-    /// Whether it changes the tenant's tree. A report does not: who may only read may make one too.
+    /// Whether the action changes the tenant's tree. A damage report does not, so read-only callers may send
+    /// one.
     pub fn changes_tree(&self) -> bool {
         !matches!(self, Self::ReportDamaged { .. } | Self::Administer(_))
     }
 
-    /// The chunks that it brings, or counts on.
+    /// The chunks that the action stores or references.
     pub fn chunks(&self) -> &[ChunkRef] {
         match self {
             Self::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })
@@ -547,7 +515,7 @@ impl Action {
         }
     }
 
-    /// What asks for it to be done once only.
+    /// The action's idempotency key, if any.
     pub fn idempotency(&self) -> Option<&Idempotency> {
         match self {
             Self::PutFile(put) | Self::PutStaged(PutStaged { file: put, .. }) => put.idempotency.as_ref(),
@@ -567,7 +535,7 @@ impl Action {
         }
     }
 
-    /// Whether `answer` is one that this action gives.
+    /// Whether `answer` is a possible reply to this action.
     pub fn could_answer(&self, answer: &Answer) -> bool {
         if let Self::Administer(wanted) = self {
             return wanted.change.could_answer(answer);

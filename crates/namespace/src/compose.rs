@@ -1,7 +1,9 @@
-//! Files that are made of others: copies, several joined, or one with something appended or replaced (docs/design/large-files.md).
+//! Server-side copy, concatenation, append and patch: files built from existing files
+//! (docs/design/large-files.md).
 //!
-//! Whoever makes one has looked at the others before, and counts on what they hold. Here is seen to it, in the same commit, that they are still what
-//! they were, that the caller may still read them, and that what can be taken back of them can be taken back of the new one.
+//! The gateway reads the sources first and relies on their contents. The final commit verifies that they are
+//! unchanged and still readable by the caller. If a source came from a revocable share, the new file inherits
+//! that share.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -20,34 +22,34 @@ use super::{encryption, put, quota};
 use crate::schema::keys;
 use crate::schema::values::{Answer, EntryRow, ManifestRow, ManifestState, TokenRow};
 
-/// The version of what commands do from which on files are made of others.
+/// First state-machine version that can build files from existing files.
 pub const SINCE: u8 = 4;
 
-/// Makes a file appear, or replaces it, that was made of others.
+/// Creates or replaces a file that was built from existing files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compose {
-    /// The put. Its content may be the very list of chunks that an original has.
+    /// The new file. Its content may be the same manifest as a source's.
     pub file: PutFile,
-    /// What it was made of. Nothing, where it begins with new bytes alone.
+    /// The source files. Empty if the file consists only of new bytes.
     pub of: Vec<Original>,
 }
 
-/// A file of which another was made.
+/// A source file, as the gateway read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Original {
     /// As in [`Caller::tree`].
     pub tree: Option<TenantId>,
-    /// Where it stands.
     pub path: String,
-    /// What stood there when it was looked at.
+    /// The entry that was at `path`.
     pub entry: EntryId,
-    /// What that held.
+    /// The entry's content hash.
     pub hash: ContentHash,
-    /// When it was stored, in ms since 1970: it may have come again with another type or other metadata, and these go along.
+    /// The modification time, in ms since the Unix epoch. The same content may have been stored again with
+    /// another media type or user metadata, which the new file inherits.
     pub modified_ms: u64,
 }
 
-/// Applies it.
+/// Verifies the sources and commits the new file.
 pub(super) fn compose(
     context: &mut Context<'_, '_>,
     (token, who): (TokenHash, &TokenRow),
@@ -74,8 +76,8 @@ pub(super) fn compose(
     put::put_given(context, who, (&wanted.file, &wanted.file.content), (&before, came_by))
 }
 
-/// Whether an original is what it was, and open to the caller. Gives the share that it came by, where that can be withdrawn. `target`: whose tree the new
-/// file is to stand in.
+/// Checks that a source is unchanged and that the caller may read it. Returns the revocable share that it
+/// came from, if any. `target` is the tree of the new file.
 fn look_at(
     context: &Context<'_, '_>,
     (token, target): (TokenHash, TenantId),
@@ -83,7 +85,7 @@ fn look_at(
 ) -> Applied<Option<ShareId>> {
     let visitor = visit(context.batch, Caller { token, tree: original.tree })?;
     let tenant = visitor.who.tenant;
-    // The batch looks through the lens of the target's tree already.
+    // The batch already applies the pending-rename overlay of the target's tree.
     let elsewhere = if tenant == target { None } else { Some(Tree::of(context.batch, tenant)?) };
     let rows: &dyn Rows = match &elsewhere {
         Some(tree) => tree,
@@ -110,7 +112,8 @@ fn look_at(
     Ok(came_by)
 }
 
-/// Has a new list of chunks say by which share it came. One that another file has already says so, but not how secret its chunks are kept.
+/// Tags a new manifest with the share that it came from. A manifest that another file uses is already tagged,
+/// but it does not record whether its chunks are encrypted, so it is refused where encryption is required.
 fn prepare_list(
     context: &mut Context<'_, '_>,
     tenant: TenantId,

@@ -1,5 +1,5 @@
-//! References to contents. Never under-counted: a reference is there before anything counts on it, and a copy goes to
-//! the delete queue only when no tenant's row points to it.
+//! Reference counting for contents. References are never undercounted: each exists before anything relies on
+//! it, and a copy enters the delete queue only when no tenant's row points to it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -17,7 +17,7 @@ use crate::schema::encryption::{SealedNeedleRow, sealed_needle};
 use crate::schema::keys;
 use crate::schema::values::{Answer, CopyRow, Mark, OwnRow, TokenRow};
 
-/// Whether a tenant owns a chunk with a copy that may be relied on.
+/// Returns the tenant's row for a content, if its copy is live.
 pub(super) fn owns(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -31,7 +31,7 @@ fn live(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsE
     Ok(standing(rows, hash, copy)?.0)
 }
 
-/// Whether a copy may be relied on, and how it is kept.
+/// Returns whether a copy is live, and its encryption mode.
 fn standing(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<(bool, Encryption), RowsError> {
     let row = read::<CopyRow>(rows, &keys::copy(hash, copy))?;
     Ok(row.map_or((false, Encryption::None), |CopyRow { copy, .. }| {
@@ -39,7 +39,7 @@ fn standing(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<(bool, 
     }))
 }
 
-/// Counts one more reference of `tenant` to a chunk. Says how its copy is kept.
+/// Adds a reference from `tenant` to a chunk. Returns the encryption mode of the copy used.
 pub(super) fn hold(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -48,7 +48,7 @@ pub(super) fn hold(
     hold_so(context, tenant, wanted, Encryption::None)
 }
 
-/// The same of one that is to be `kept` so, or more secret.
+/// Like `hold`, but requires the encryption mode `kept` or a stricter one.
 pub(super) fn hold_so(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -70,10 +70,11 @@ pub(super) fn hold_so(
         Some(mut own) => {
             let (is_good, have) = standing(context.batch, &hash, own.copy)?;
             let used = match &wanted.new_copy {
-                // The very copy that the row has came once more: a commit that was repeated.
+                // The row already names this copy, so the commit is a retry.
                 Some(new) if new.id == own.copy => is_good.then_some(have),
                 Some(new) if is_good && have >= kept.max(new.codec.encryption()) => {
-                    // Two uploads raced: what came first stays, the other needle must not leak.
+                    // Two uploads raced. Keep the first copy, and queue the second so that its needle does
+                    // not leak.
                     is_live(new)?;
                     record_spare(context, &hash, new)?;
                     Some(have)
@@ -120,8 +121,8 @@ pub(super) fn hold_so(
     }
 }
 
-/// Counts one more reference of a tenant to a chunk that another gives it: by the copy that this one uses, so that no byte moves. What it has already
-/// it has as well as ever. `by`: whom the share lets in that it comes by.
+/// Adds a reference from `tenant` to a chunk imported from `from`. The importer uses the owner's copy, so no
+/// bytes move, or keeps its own if it already has one. `by` is the type of the share.
 pub(super) fn adopt(
     context: &mut Context<'_, '_>,
     (from, tenant): (TenantId, TenantId),
@@ -139,7 +140,8 @@ pub(super) fn adopt(
             context.count(|c| c.contents_owned += 1)?;
             OwnRow::new(theirs.size, theirs.copy, had_since(context))
         }
-        // A damaged one gives way to one that may be relied on. Where theirs is no better, either may be all there is.
+        // Replace a damaged copy only with a live one. If both are damaged, either may be the last that is
+        // readable.
         Some(own)
             if own.copy != theirs.copy
                 && !live(context.batch, hash, own.copy)?
@@ -157,7 +159,7 @@ pub(super) fn adopt(
     Ok(context.count(|c| c.references += 1)?)
 }
 
-/// Since when a tenant has a content that comes with this command: see [`OwnRow::since_ms`].
+/// The acquisition time of a content that this command adds. See [`OwnRow::since_ms`].
 fn had_since(context: &Context<'_, '_>) -> u64 {
     if context.version < CHARGING_SINCE { 0 } else { context.moment() }
 }
@@ -166,7 +168,7 @@ fn gone<T>(hash: &ContentHash) -> Applied<T> {
     refuse(ErrorCode::CopyGone, format!("the tenant has no live copy of content {hash}: send its bytes"))
 }
 
-/// A gateway seals what it was told to seal a moment ago.
+/// Checks a new copy's encryption. The policy or secret may have changed since the gateway fetched it.
 fn is_kept_so(context: &Context<'_, '_>, tenant: TenantId, new: &Copy, least: Encryption) -> Applied<()> {
     if new.codec.encryption() < least || !encryption::fits(context.batch, tenant, new)? {
         return encryption::changed_meanwhile();
@@ -181,7 +183,7 @@ fn is_live(new: &Copy) -> Applied<()> {
     }
 }
 
-/// Writes a copy's row, unless it is there already (a commit that was repeated).
+/// Writes a copy's row, unless a previous attempt of the commit already did.
 fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Applied<()> {
     is_live(new)?;
     let key = keys::copy(hash, new.id);
@@ -198,7 +200,7 @@ fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Ap
 fn record(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Result<(), RowsError> {
     let mut row = CopyRow { copy: *new, key: None };
     if let Some(seal) = new.codec.seal() {
-        // With a key of its own it is nobody else's.
+        // A copy encrypted with a tenant's own secret is private to that tenant.
         row.key = (new.codec.encryption() == Encryption::Tenant).then(|| seal.key.0.as_u128());
         context.batch.put(sealed_needle(seal.needle, new.id), &SealedNeedleRow { hash: *hash });
     }
@@ -209,7 +211,7 @@ fn record(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Resu
     })
 }
 
-/// Records a copy that nobody needs, so that it is collected; unless it is known.
+/// Records an unneeded copy and queues it for garbage collection, unless it is already known.
 pub(super) fn record_spare(
     context: &mut Context<'_, '_>,
     hash: &ContentHash,
@@ -222,7 +224,8 @@ pub(super) fn record_spare(
     queue(context, hash, new.id)
 }
 
-/// The same of one that was stored for a chunk, and that nothing counts on after `until_ms` of log time. Gives the bytes that are recorded by it.
+/// Like `record_spare`, for a chunk's new copy that may still be referenced until `until_ms` of log time.
+/// Returns the number of bytes newly recorded.
 pub(super) fn spare(
     context: &mut Context<'_, '_>,
     wanted: &ChunkRef,
@@ -256,7 +259,7 @@ fn queue_at(
     Ok(())
 }
 
-/// Forgets what was noted of a copy that is no more.
+/// Removes the needle index row of a deleted encrypted copy.
 pub(super) fn forget_needle(context: &mut Context<'_, '_>, copy: &Copy) {
     if let Some(seal) = copy.codec.seal() {
         context.batch.remove(sealed_needle(seal.needle, copy.id));
@@ -271,7 +274,7 @@ pub(super) fn release(
 ) -> Result<(), RowsError> {
     let key = keys::own(tenant, hash);
     let Some(mut own) = context.read::<OwnRow>(&key)? else {
-        // Stopping for good would keep every other file from being served.
+        // Only log this: halting the filer would make every other file unavailable too.
         tracing::error!(%tenant, %hash, "a reference is dropped that was never counted");
         return Ok(());
     };
@@ -289,8 +292,9 @@ pub(super) fn release(
     let_go(context, tenant, hash, own.copy)
 }
 
-/// `tenant` does not point to a copy any more. One that nobody points to is queued, a damaged one too: only now is it
-/// certain that it is not all there is. A condemned one is in the collector's hands already, and a staged one just goes.
+/// Removes the link from `tenant` to a copy, and queues the copy if no tenant references it any more. A
+/// damaged copy is also queued only at this point, since until now it may have been the only one. A marked
+/// copy is already being collected, and a staged copy is removed immediately.
 pub(super) fn let_go(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -312,8 +316,9 @@ pub(super) fn let_go(
     }
 }
 
-/// Notes that a copy is damaged, if it is the one that the caller's tenant uses: nothing newly relies on it then, and the
-/// next put of the content brings another. It is read on: the fault may have passed, and it is all there is.
+/// Marks a copy as damaged, if the caller's tenant uses it. New files then do not rely on it, and the next
+/// put of the content supplies a replacement. Reads still use it, because the fault may be transient and
+/// there is no other copy.
 pub(super) fn report_damaged(
     context: &mut Context<'_, '_>,
     who: &TokenRow,

@@ -1,4 +1,4 @@
-//! Files and directories go away.
+//! Deletion of files and directories.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
@@ -17,11 +17,12 @@ use crate::limits::DELETE_BATCH_MAX;
 use crate::schema::keys::{self, Key};
 use crate::schema::values::{Answer, Content, EntryRow, Row, TokenRow, TreeChange};
 
-/// From this version of what commands do on a command that leaves some of a directory says which one that is, and the next one names it.
+/// First state-machine version in which a partial recursive delete returns the directory's id, which the next
+/// command must name.
 pub const SINCE: u8 = 5;
 
-/// Removes a file, an empty directory, or the last entries of a directory with all that is below. `begun`: the directory of which a part was
-/// removed before.
+/// Removes a file, an empty directory, or the next batch of entries of a recursive delete, last key first.
+/// `begun` is the directory that an earlier command partly deleted.
 pub(super) fn delete(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -35,7 +36,8 @@ pub(super) fn delete(
     }
     let there = entry_at(context.batch, tenant, path.as_str())?;
     if begun.is_some_and(|begun| there.as_ref().is_none_or(|there| there.id != begun)) {
-        // It has another name, or others have removed the rest. What has its name now nobody asked to remove.
+        // The directory was renamed, or another client removed the rest. Do not delete whatever has its path
+        // now.
         return Ok(Answer::Deleted { removed: 0, more: false });
     }
     if there.is_none() {
@@ -55,8 +57,8 @@ pub(super) fn delete(
     let range = keys::under(keys::entry(tenant, path.as_str().as_bytes()));
     let doomed = match (path.is_directory(), wanted.recursive) {
         (false, _) => vec![(range.start, there)],
-        // From the last to the first: a directory goes after all that is below it, so that whatever is left at any
-        // moment has its parents.
+        // Delete in reverse order, so that a directory goes after everything below it and every remaining
+        // entry always has its parents.
         (true, true) => last_entries(context.batch, &range, DELETE_BATCH_MAX)?,
         (true, false) => last_entries(context.batch, &range, 2)?,
     };
@@ -66,7 +68,8 @@ pub(super) fn delete(
     let more = !doomed.iter().any(|(key, _)| keys::entry_path(key) == path.as_str().as_bytes());
     let removed = u32::try_from(doomed.len()).unwrap_or(u32::MAX);
     if more {
-        // Whoever asked may never go on, and then the rest stays: each that is gone is told by itself.
+        // The client may never continue, which leaves the rest in place. Each removed entry therefore gets
+        // its own feed record.
         let gone = |(key, entry): &(Key, EntryRow)| {
             let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
             TreeChange::Removed { id: entry.id, path }

@@ -1,4 +1,5 @@
-//! Where an entry can stand: the directories above it, and what may not be in its way.
+//! Directory creation, and the checks before an entry is created: missing parents, name conflicts and
+//! preconditions.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
@@ -14,15 +15,15 @@ use super::{links, quota};
 use crate::schema::keys;
 use crate::schema::values::{Answer, EntryRow, TokenRow, TreeChange};
 
-/// The entry at a path.
+/// Returns the entry at a path.
 pub(super) fn entry_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Option<EntryRow>, RowsError> {
     read(rows, &keys::entry(tenant, path.as_bytes()))
 }
 
-/// Directories above `path` that are not there yet, from the innermost outwards.
+/// Returns the missing ancestors of `path`, from the innermost outwards.
 ///
 /// # Errors
-/// `not_directory` where a file stands in the way.
+/// `not_directory` if a file has the name of an ancestor.
 pub(super) fn missing_parents<'p>(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -31,7 +32,7 @@ pub(super) fn missing_parents<'p>(
     let mut missing = Vec::new();
     for parent in path.parents() {
         if rows.get(&keys::entry(tenant, parent.as_bytes()))?.is_some() {
-            // All above an existing row exist.
+            // All ancestors of an existing entry exist.
             break;
         }
         no_file_in_the_way(rows, tenant, parent)?;
@@ -41,7 +42,7 @@ pub(super) fn missing_parents<'p>(
 }
 
 /// # Errors
-/// `not_directory` where a file stands at the path of `directory` without its slash; `is_link` where a link does.
+/// `not_directory` if a file has the path of `directory` without its slash; `is_link` if a link does.
 pub(super) fn no_file_in_the_way(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Applied<()> {
     let file = directory.trim_end_matches('/');
     let there = if file.is_empty() { None } else { entry_at(rows, tenant, file)? };
@@ -53,7 +54,7 @@ pub(super) fn no_file_in_the_way(rows: &dyn Rows, tenant: TenantId, directory: &
 }
 
 /// # Errors
-/// `is_directory` where a directory stands at `file` with a slash.
+/// `is_directory` if a directory has the path of `file` plus a slash.
 pub(super) fn no_directory_in_the_way(rows: &dyn Rows, tenant: TenantId, file: &str) -> Applied<()> {
     let mut directory = keys::entry(tenant, file.as_bytes());
     directory.push(b'/');
@@ -63,10 +64,11 @@ pub(super) fn no_directory_in_the_way(rows: &dyn Rows, tenant: TenantId, file: &
     Ok(())
 }
 
-/// The path of something new that may be a file or a directory: a slash at its end changes nothing.
+/// Checks that the name `target` is free for a new file or directory, and returns it without any trailing
+/// slash.
 ///
 /// # Errors
-/// `already_exists` where either has the name; `invalid_path`.
+/// `already_exists` if a file or directory has the name; `invalid_path`.
 pub(super) fn free_name<'p>(rows: &dyn Rows, tenant: TenantId, target: &'p str) -> Applied<&'p str> {
     let file = target.strip_suffix('/').unwrap_or(target);
     EntryPath::file(file)?;
@@ -78,7 +80,7 @@ pub(super) fn free_name<'p>(rows: &dyn Rows, tenant: TenantId, target: &'p str) 
     Ok(file)
 }
 
-/// Makes the directories of [`missing_parents`].
+/// Creates the directories that [`missing_parents`] returned.
 pub(super) fn make_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -95,12 +97,12 @@ pub(super) fn make_parents(
     if !missing.is_empty() {
         context.account(tenant, |u| u.directories += missing.len() as u64)?;
     }
-    // Told from the outermost inwards: each has its parent.
+    // Write the feed records from the outermost inwards, so that each parent precedes its child.
     tell(context, tenant, made.into_iter().rev())
 }
 
 /// # Errors
-/// `precondition_failed` where the condition does not hold for what is there.
+/// `precondition_failed` if the condition does not hold for the entry `there`.
 pub(super) fn check_condition(condition: &Condition, path: &str, there: Option<&EntryRow>) -> Applied<()> {
     let hash = there.and_then(|entry| entry.content.hash());
     let has_one_of = |hashes: &[_]| hash.is_some_and(|hash| hashes.contains(&hash));
@@ -119,7 +121,7 @@ pub(super) fn check_condition(condition: &Condition, path: &str, there: Option<&
     Ok(())
 }
 
-/// Makes a directory and those above it.
+/// Creates a directory and its missing parents.
 pub(super) fn make_directory(
     context: &mut Context<'_, '_>,
     who: &TokenRow,

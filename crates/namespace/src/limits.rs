@@ -17,53 +17,53 @@ pub const SESSION_TTL: Duration = Duration::from_secs(24 * 3600);
 pub const SESSIONS_PER_GRANT_MAX: u32 = 16;
 /// Ingest sessions alive at once.
 pub const SESSIONS_MAX: u64 = 4_096;
-/// At that limit a session may be ended in favour of a new one if no command came in it for so long (log time).
+/// At `SESSIONS_MAX`, a session that has been idle this long (in log time) may be evicted for a new one.
 pub const SESSION_IDLE_MIN: Duration = Duration::from_secs(3600);
 /// An unpublished manifest is abandoned after this long without a batch.
 pub const MANIFEST_TTL: Duration = Duration::from_secs(24 * 3600);
 /// References dropped by one drain command.
 pub const DRAIN_BATCH_MAX: usize = 1_024;
-/// The log time may go ahead by at most this much in one tick.
+/// Largest step of log time in one tick.
 pub const LOG_TIME_JUMP_MAX: Duration = Duration::from_secs(60);
-/// While the log time catches up with the clock, lives are reckoned from a moment at most so far ahead of it.
+/// While log time catches up with the clock, a lifetime starts at most this far ahead of log time.
 pub const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-// ---- filer, collection ----
+// ---- filer, garbage collection ----
 
-/// Copies of one content that are compared at once; further ones when these are joined.
+/// Copies of one content that are compared at once. Further copies follow once these are merged.
 pub const MERGE_COPIES_MAX: usize = 16;
 
-/// What came with uploads that were refused, or broke off, counts against what a tenant may send for so long at least, and for twice as long at most …
+/// Bytes of refused or interrupted uploads count against a tenant for between one and two times this period.
 pub const REFUSED_COUNTED: Duration = GC_GRACE;
-/// … and with its files it may be twice the tenant's quota, or that and so many bytes more.
+/// A tenant's files plus its refused bytes may reach twice its quota, or the quota plus this many bytes.
 pub const REFUSED_BYTES_MIN: u64 = 256 * MIB as u64;
 
-// ---- filer, its queries and background ----
+// ---- filer, queries and background jobs ----
 
-/// Rows forgotten by one expire command.
+/// Rows removed by one expire command.
 pub const EXPIRE_BATCH_MAX: usize = 1_024;
-/// Bytes of entries in one page of a listing, whatever its limit: a page fits an inner message.
+/// Bytes of entries in one listing page, regardless of its limit, so that the page fits in an RPC message.
 pub const LIST_PAGE_BYTES_MAX: usize = 2 * MIB;
 /// Bytes of entries that one rename command moves, not counting the last entry. One write may apply many such
 /// commands.
 pub const RENAME_AT_ONCE_BYTES: usize = 512 * KIB;
-/// Where a directory might get too long a path by a rename, so many paths are looked at: everybody's commands wait for that.
+/// Paths checked when a directory rename might make a path too long. All other commands wait for the check.
 pub const RENAME_CHECKED_MAX: usize = 10_000;
-/// Large directories of one tenant that are carried over to their new names at once.
+/// Pending renames of large directories per tenant.
 pub const RENAMES_UNDER_WAY_MAX: usize = 16;
-/// Secrets that one key had before, and that are still good.
+/// Previous secrets of one key that are still valid.
 pub const KEY_SECRETS_BEFORE_MAX: usize = 4;
-/// Identities of one user: they are told all at once.
+/// Identities of one user. They are listed without paging.
 pub const IDENTITIES_PER_USER_MAX: usize = 8;
-/// Identities of all users of one tenant: all of them change in the commit that suspends or deletes it.
+/// Identities of all users of one tenant. The commit that suspends or deletes the tenant changes all of them.
 pub const IDENTITIES_PER_TENANT_MAX: usize = 5_000;
-/// Groups of one tenant: somebody may be in all of them, and each of his requests asks for that.
+/// Groups of one tenant. A user may be in all of them, and each request looks up the user's groups.
 pub const GROUPS_PER_TENANT_MAX: usize = 1_000;
-/// Days that one command ends of a tenant; those before are left out. The log time never jumps that far.
+/// Days that one command closes on a tenant's meter. Older days are skipped. Log time never jumps that far.
 pub const USAGE_DAYS_ENDED_MAX: u64 = 400;
-/// Days in one report of what a tenant used.
+/// Days in one usage report.
 pub const USAGE_REPORT_DAYS_MAX: u64 = 1_100;
-/// Tenants in a report of who has a content.
+/// Tenants in the report on one content.
 pub const CONTENT_TENANTS_MAX: usize = 10_000;
 /// Tenants in one status report.
 pub const TENANTS_REPORTED_MAX: usize = 1_000;
@@ -72,90 +72,93 @@ pub const TENANTS_REPORTED_MAX: usize = 1_000;
 
 /// Shares of one tenant.
 pub const SHARES_PER_TENANT_MAX: usize = 10_000;
-/// Bytes of what is kept of them: all of it is looked at when another is made, and everybody's commands wait.
+/// Total bytes of one tenant's share rows. Creating a share scans them all, while other commands wait.
 pub const SHARES_BYTES_MAX: usize = 4 * MIB;
 /// Tenants that one share names.
 pub const SHARE_TENANTS_MAX: usize = 64;
-/// Tenants that belong to one shared namespace or are asked to: it is taken out of all their trees by one command.
+/// Members and invitees of one shared namespace. One command removes the namespace from all their trees.
 pub const SPACE_MEMBERS_MAX: usize = 100;
-/// Shared namespaces to which one tenant belongs, and again so many into which it is asked.
+/// Shared namespaces that one tenant belongs to. The same limit applies separately to its invitations.
 pub const SPACES_PER_TENANT_MAX: usize = 1_000;
-/// Shared namespaces of one tenant into which another is asked and has not answered: nobody fills up what others may ask it.
+/// Unanswered invitations from one tenant to another, so that one tenant cannot exhaust another's limit.
 pub const SPACE_INVITATIONS_FROM_ONE_MAX: usize = 20;
-/// After so many wrong passwords in a row a share takes no more imports.
+/// Consecutive wrong passwords after which a share accepts no more imports.
 pub const SHARE_WRONG_PASSWORDS_MAX: u32 = 10;
 /// Files, directories and chunks that an import adds in its first commit.
 pub const IMPORT_AT_ONCE_MAX: u32 = 1_000;
-/// Imports of several commits that are remembered of one tenant.
+/// Multi-commit imports that are remembered per tenant.
 pub const IMPORTS_KEPT_MAX: usize = 16;
 
 // ---- change feeds ----
 
-/// Changes that are looked at for one page, whether they are wanted or not.
+/// Change records scanned for one page, whether or not they match the filter.
 pub const CHANGES_SCANNED_MAX: usize = 10_000;
-/// Changes that one command forgets.
+/// Change records removed by one expiry command.
 pub const CHANGES_FORGOTTEN_MAX: usize = 4_096;
 
 // ---- audit log ----
 
-/// The same for what tenants granted and revoked: they may do that as often as they like.
+/// Records kept per tenant in the permissions stream. Tenants can grant and revoke without limit.
 pub const AUDIT_PERMISSIONS_KEPT_MAX: u32 = 100_000;
-/// The same for what they share and import: each import is told in the owner's log, too.
+/// Records kept per tenant in the shares stream. Each import is also recorded in the owner's log.
 pub const AUDIT_SHARES_KEPT_MAX: u32 = 100_000;
-/// The same for what others read in their trees, and once more for what they change there.
+/// Records kept per tenant for cross-tenant reads, and separately for cross-tenant writes.
 pub const AUDIT_GUESTS_KEPT_MAX: u32 = 100_000;
-/// Records that are looked at for one page, whether they are wanted or not.
+/// Audit records scanned for one page, whether or not they match the filter.
 pub const AUDIT_SCANNED_MAX: usize = 10_000;
 
 // ---- backups of the metadata ----
 
-/// Backups that are kept at once.
+/// Backups retained at once.
 pub const BACKUPS_MAX: usize = 64;
 
 // ---- permissions ----
 
-/// Steps from an object to whoever asks: each directory above it, each group in a group, each relation that follows from another. What
-/// lies beyond gives nothing.
+/// Steps from an object to the caller in a permission check. Each ancestor directory, nested group and
+/// implied relation is one step. Anything deeper grants no access.
 pub const PERMISSION_DEPTH_MAX: u32 = PATH_DEPTH_MAX as u32 + 32;
-/// Groups, tenants and the like to which one relation to one object is granted.
+/// Subject sets, such as groups and tenants, that hold one relation to one object.
 pub const PERMISSION_BREADTH_MAX: u32 = 1_000;
-/// Tuples that are read for one check, and looks for more. So many rows are looked at, too, for the groups that somebody is in and for what names these.
+/// Tuples read and lookups made by one check. Also bounds the rows read to find a caller's groups and their
+/// grants.
 pub const PERMISSION_READS_MAX: u32 = 10_000;
 /// Grants on one file or directory.
 pub const GRANTS_PER_ENTRY_MAX: usize = 1_000;
-/// Grants in one page of all that a tenant has made.
+/// Grants in one page of a tenant's list of grants.
 pub const GRANTS_LISTED_MAX: usize = 1_000;
 
-// ---- uploads that take several requests ----
+// ---- resumable uploads ----
 
-/// That is written down only where it adds so much.
+/// An upload's expiry is rewritten only if that extends it by this much.
 pub const UPLOAD_RENEWED_AFTER: Duration = Duration::from_secs(3600);
-/// What came of an upload is told to whoever asks again for so long.
+/// How long the result of a finished upload is kept for retries.
 pub const UPLOAD_ANSWER_KEPT: Duration = Duration::from_secs(24 * 3600);
-/// Uploads of one principal that are under way in one tree.
+/// Uploads in progress per principal and tree.
 pub const UPLOADS_PER_PRINCIPAL_MAX: usize = 1_000;
-/// Bytes of what a protocol has to give back with an upload.
+/// Bytes of protocol metadata that are stored with an upload and returned to the client.
 pub const UPLOAD_NOTE_BYTES_MAX: usize = 8 * KIB;
-/// Uploads that become one file.
+/// Uploads concatenated into one file.
 pub const UPLOAD_PARTS_MAX: usize = 256;
-/// Rows of their chunks, with up to `REFS_PER_ROW_MAX` in each: all are carried over by one command, and everybody's wait for it.
+/// Manifest rows of the concatenated uploads, each with up to `REFS_PER_ROW_MAX` chunks. One command moves
+/// them all, while other commands wait.
 pub const UPLOAD_JOINED_ROWS_MAX: usize = 2_048;
-/// Chunks of an upload that are told at once.
+/// Chunks in one page of an upload's chunk list.
 pub const UPLOAD_PAGE_CHUNKS: usize = 32 * 1_024;
 
-// ---- chunks that end where their content says so ----
+// ---- content-defined chunking ----
 
-/// Directories of one tree of which is said how files are cut there.
+/// Chunking policies per tree.
 pub const CUT_DIRECTORIES_MAX: usize = 64;
 
 // ---- encryption ----
 
-/// Directories of one tree of which is said how contents are kept there. Every put looks through them.
+/// Encryption policies per tree. Every put searches them.
 pub const ENCRYPTED_DIRECTORIES_MAX: usize = 64;
-/// Keys that gateways are given at once to work on.
+/// Keys given to a gateway in one batch of key maintenance.
 pub const KEYS_AT_ONCE: usize = 256;
 
-// ---- what tenants without a quota may have ----
+// ---- tenants without a quota ----
 
-/// Bytes of all files of a tenant: what every engine can count, PostgreSQL by signed numbers.
+/// Total bytes of a tenant's files. Every engine must be able to count them, and PostgreSQL's integers are
+/// signed.
 pub const TENANT_BYTES_MAX: u64 = i64::MAX as u64;

@@ -1,5 +1,5 @@
-//! Lists of chunks: they grow batch by batch, are published by an entry, and are dropped in the background when no
-//! entry has them any more.
+//! Manifests, the chunk lists of large files. A manifest grows in batches, is published by an entry, and is
+//! drained in the background once no entry uses it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -17,21 +17,21 @@ use crate::schema::charging::ShareType;
 use crate::schema::keys;
 use crate::schema::values::{Answer, ManifestRow, ManifestState, Mark, RefsRow, Row, TokenRow};
 
-/// How that is kept of which nothing has come.
+/// The encryption mode of an empty manifest: the strictest, which each added chunk can only lower.
 pub(super) const MOST_SECRET: Encryption = Encryption::Tenant;
 
-/// Chunks that another tenant gives.
+/// The origin of chunks that are imported from another tenant.
 pub(super) struct Given {
-    /// Who.
+    /// The owning tenant.
     pub by: TenantId,
-    /// By which share, where that can be withdrawn.
+    /// The share, if it is revocable.
     pub came_by: Option<ShareId>,
-    /// Whom that lets in.
+    /// The type of the share.
     pub share: ShareType,
 }
 
-/// Adds chunks. Batches may come in any order; each is checked against its neighbours, so that a manifest which has
-/// as many chunks and bytes as it is said to have is whole.
+/// Adds chunks to a manifest. Batches may arrive in any order. Each is checked against its neighbours, so a
+/// manifest with the expected number of chunks and bytes is complete.
 pub(super) fn add_references(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -41,7 +41,7 @@ pub(super) fn add_references(
     Ok(Answer::Added)
 }
 
-/// As [`add_references`], also with chunks that another tenant gives.
+/// Like [`add_references`], but also accepts chunks imported from another tenant.
 pub(super) fn add(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -107,10 +107,10 @@ pub(super) fn add(
     Ok(())
 }
 
-/// Whether the batch is new; `false` where just this batch is there already.
+/// Returns whether the batch is new, or `false` if an identical batch is already stored.
 ///
 /// # Errors
-/// `invalid_argument` where it does not fit what is there.
+/// `invalid_argument` if the batch conflicts with the stored rows.
 fn place_refs(
     context: &Context<'_, '_>,
     tenant: TenantId,
@@ -156,12 +156,13 @@ fn place_refs(
     Ok(true)
 }
 
-/// The number in a key of a refs row.
+/// Returns the first chunk number from the key of a `RefsRow`.
 pub(super) fn refs_number(key: &[u8]) -> Result<u32, RowsError> {
     keys::refs_first(key).ok_or_else(|| RowsError::cut_short(keys::Family::Refs))
 }
 
-/// One more entry has the manifest. The first one publishes it, where all of it is kept as secret as `least`.
+/// Adds an entry's reference to the manifest. The first reference publishes it, provided that all chunks are
+/// encrypted at least in mode `least`.
 pub(super) fn publish(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -181,7 +182,7 @@ pub(super) fn publish(
             );
         }
         Some(ManifestState::Unpublished { expires_ms, chunks, bytes }) => {
-            // No two rows overlap: with the right number of chunks and the right last one, none is missing.
+            // Rows never overlap, so if the chunk count and the last chunk are right, no chunk is missing.
             let last = row_before(context.batch, tenant, id, u32::MAX)?;
             let last_end = last.map_or(0, |(number, row)| number.saturating_add(row.chunks.len() as u32));
             if chunks != chunk_count || bytes != size || last_end != chunk_count {
@@ -219,7 +220,8 @@ pub(super) fn publish(
     Ok(())
 }
 
-/// One entry less has the manifest, or of a leaf one file. The last one queues it for draining.
+/// Drops one reference to a manifest, from an entry or, for a shared leaf, from a file. Dropping the last one
+/// queues the manifest for draining.
 pub(super) fn release(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -246,7 +248,7 @@ pub(super) fn release(
     }
 }
 
-/// Gives an unpublished manifest up. One that is not there is given up already.
+/// Abandons an unpublished manifest. Succeeds if the manifest does not exist.
 pub(super) fn abandon(context: &mut Context<'_, '_>, who: &TokenRow, id: ManifestId) -> Applied<Answer> {
     let row: Option<ManifestRow> = read(context.batch, &keys::manifest(who.tenant, id))?;
     match row.map(|row| row.state) {

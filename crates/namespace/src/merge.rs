@@ -1,8 +1,8 @@
-//! One copy where tenants have one each.
+//! Merges the duplicate copies of a content that different tenants hold.
 //!
-//! An upload touches only its own tenant's rows, so each tenant that stores a content brings a copy of its own: what it sees does
-//! not depend on others. This alone joins them, later: who pointed to one copy points to the other from then on, and what nobody
-//! points to any more is collected like any.
+//! An upload touches only its own tenant's rows, so each tenant stores its own copy and observes nothing
+//! about other tenants. Only this background step deduplicates them. It moves the references from one copy to
+//! another, and the unreferenced copy is then collected like any other.
 
 use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::{Chunk, Copy, CopyState, Location};
@@ -17,51 +17,47 @@ use crate::limits::MERGE_COPIES_MAX;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{CopyRow, Mark, OwnRow, Row};
 
-/// One copy that takes the place of another.
+/// Replaces one copy of a content with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merge {
-    /// Of which content.
     pub hash: ContentHash,
-    /// The copy that stays.
+    /// The surviving copy.
     pub winner: CopyId,
-    /// The one that nobody needs then.
+    /// The copy that is replaced.
     pub loser: CopyId,
-    /// So many tenants at most.
+    /// Maximum number of tenants to move.
     pub max: u32,
 }
 
-/// A content of which tenants point to several copies.
+/// A content that has several referenced copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Duplicates {
-    /// The content.
     pub chunk: Chunk,
-    /// Its copies; some of them may be damaged.
+    /// The referenced copies. Some may be damaged.
     pub copies: Vec<Copy>,
 }
 
-/// What came of a look at some copies.
+/// The result of one scan for duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Looked {
-    /// The first content that has several.
+    /// The first content with several referenced copies.
     pub found: Option<Duplicates>,
-    /// Where to go on; `None` at the end.
+    /// The cursor for the next scan, or `None` at the end.
     pub next: Option<Key>,
-    /// How many copies were looked at.
+    /// Number of copies scanned.
     pub seen: usize,
 }
 
 impl Duplicates {
-    /// Where to look again when these are joined, if the content may have more copies than were taken.
+    /// The key at which to rescan after merging, if the content may have more copies than were returned.
     pub fn again(&self) -> Option<Key> {
-        // The first was taken whether anybody points to it or not.
+        // The first copy took a slot even if it was unreferenced.
         (self.copies.len() + 1 >= MERGE_COPIES_MAX).then(|| keys::copies(&self.chunk.hash).start)
     }
 }
 
-/// Looks for a content with several copies among those from `from` on, or from the first: at some `max` copies.
-///
-/// # Errors
-/// When rows can't be read.
+/// Scans about `max` copies, starting at `from` or at the first, for a content with several referenced
+/// copies.
 pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Looked, RowsError> {
     let all = keys::all(Family::Copy);
     let mut group: Option<(ContentHash, Vec<Copy>)> = None;
@@ -78,7 +74,8 @@ pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Look
         looked.seen += 1;
         let (_, copies) = group.get_or_insert_with(|| (hash, Vec::new()));
         let row = CopyRow::decode(value)?;
-        // Those that wait to be collected must not take the places. Most contents have one copy: of that nothing is asked.
+        // Unreferenced copies must not use up the slots. Most contents have one copy, so the first is not
+        // checked.
         let has_place = may_merge(&row) && copies.len() < MERGE_COPIES_MAX;
         if has_place && (copies.is_empty() || is_held(rows, row.copy.id)?) {
             copies.push(row.copy);
@@ -91,14 +88,14 @@ pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Look
     Ok(looked)
 }
 
-/// Whether a copy may take another's place, or give up its own. One with a key of its own is its tenant's alone.
+/// Whether a copy may replace another or be replaced. A copy with its own key is private to its tenant.
 fn may_merge(row: &CopyRow) -> bool {
     row.key.is_none()
         && row.copy.state != CopyState::Condemned
         && matches!(row.copy.location, Location::Volume { .. })
 }
 
-/// Those of a content's copies that somebody points to, where they are several.
+/// Returns the referenced copies of a content, if there are at least two.
 fn held(rows: &dyn Rows, (hash, copies): (ContentHash, Vec<Copy>)) -> Result<Option<Duplicates>, RowsError> {
     if copies.len() < 2 {
         return Ok(None);
@@ -115,8 +112,8 @@ fn held(rows: &dyn Rows, (hash, copies): (ContentHash, Vec<Copy>)) -> Result<Opt
     Ok((held.len() > 1).then_some(Duplicates { chunk: Chunk { hash, size }, copies: held }))
 }
 
-/// Has tenants point to the winner that point to the loser, at most so many as the command says. Changes nothing unless the winner
-/// may be relied on, and somebody points to it: nobody is about to collect it then.
+/// Moves up to `max` tenants from the loser to the winner. Does nothing unless the winner is live and
+/// referenced, which ensures that it is not about to be collected.
 pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Reply, RowsError> {
     let Merge { hash, winner, loser, max } = merge;
     let nothing = Reply::Swept { done: 0, more: false };
@@ -124,7 +121,7 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
     let stays =
         read_copy(context, *winner)?.filter(|row| may_merge(row) && row.copy.state == CopyState::Live);
     let is_held = is_held(context.batch, *winner)?;
-    // Of encrypted ones only those are the same that are sealed in the same way.
+    // Encrypted copies are interchangeable only if they have the same secret and needle key.
     let is_same = |row: &CopyRow| stays.is_some_and(|stays| stays.copy.codec.seal() == row.copy.codec.seal());
     if winner == loser
         || !is_held
@@ -142,7 +139,7 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
             keys::holding_tenant(&key).ok_or_else(|| RowsError::cut_short(Family::Holder))?;
         let own_key = keys::own(tenant, hash);
         let Some(mut own) = context.read::<OwnRow>(&own_key)?.filter(|own| own.copy == *loser) else {
-            // An error here would stop every filer at this command, and nothing depends on a merge.
+            // An error here would stop every filer at this command, and merging is optional.
             tracing::error!(%tenant, copy = %loser, "a tenant holds a copy without using it: the copy stays");
             continue;
         };

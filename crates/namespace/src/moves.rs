@@ -1,9 +1,9 @@
-//! Large directories that are being moved.
+//! Pending renames of large directories.
 //!
-//! A rename takes effect at once, for everybody: from its commit on the directory has its new name, however much is in it.
-//! Rows stand under their paths, though, and carrying millions of them over takes many commands. Until that is done the
-//! tenant has a list of moves, and all that reads or writes its tree looks through it: what a path names is found where it
-//! stands. Rows are carried over in the order of their paths, so that one of them says which have been.
+//! A rename is atomic: from its commit on, all clients see the directory under its new name, whatever its
+//! size. Rows are keyed by path, however, and moving millions of them takes many commands. Until then the
+//! tenant has a list of pending renames, and all reads and writes of its tree go through an overlay that maps
+//! each path to its stored key. Rows are moved in path order, so one cursor shows which have been moved.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -16,39 +16,36 @@ use crate::limits::RENAME_AT_ONCE_BYTES;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{Move, MovesRow, TenantRow};
 
-/// Where the entries of one tenant's tree stand while directories are being moved.
+/// The pending-rename overlay of one tenant's tree. Maps visible paths to stored keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lens {
-    /// In no order; no two of them overlap.
+    /// Unordered. No two overlap.
     moves: Vec<Moving>,
 }
 
-/// One move, in keys of entries.
+/// One pending rename, expressed as entry keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Moving {
-    /// Rows that wait begin with this; no path does.
+    /// The old prefix. Rows that are not yet moved have it, but no visible path does.
     from: Key,
-    /// Paths begin with this.
+    /// The new prefix, under which all the rows are visible.
     to: Key,
-    /// From this one on, counted behind `from` and `to`, rows wait.
+    /// The cursor, relative to `from` and `to`. Rows from this suffix onwards are not yet moved.
     next: Vec<u8>,
 }
 
-/// Where the rows of a range of paths stand.
+/// Where the rows for a range of visible paths are stored.
 enum Place<'l> {
-    /// Under their paths.
+    /// Under their visible paths.
     Here,
-    /// There are none: the name is an old one.
+    /// There are no rows, because the range is under the old name of a renamed directory.
     Nowhere,
-    /// Under the old name.
+    /// Still under the old name.
     Waiting(&'l Moving),
 }
 
 impl Lens {
-    /// That of a tenant; `None` where nothing is moved, as it mostly is.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Returns a tenant's overlay, or `None` in the common case that no rename is pending.
     pub fn of(rows: &dyn Rows, tenant: TenantId) -> Result<Option<Self>, RowsError> {
         if !read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.moving) {
             return Ok(None);
@@ -62,7 +59,7 @@ impl Lens {
         Ok(Some(Self { moves: row.moves.into_iter().map(moving).collect() }))
     }
 
-    /// The key under which the row of `key` stands; `None` where there can't be one.
+    /// Maps a visible key to its stored key. Returns `None` if no row can exist under that key.
     pub(super) fn stands_at(&self, key: &[u8]) -> Option<Key> {
         for moving in &self.moves {
             if let Some(below) = key.strip_prefix(moving.to.as_slice()) {
@@ -76,7 +73,7 @@ impl Lens {
         Some(key.to_vec())
     }
 
-    /// The key by which the row that stands at `key` is found.
+    /// Maps a stored key to its visible key.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn named_by(&self, key: &[u8]) -> Key {
         for moving in &self.moves {
@@ -88,7 +85,7 @@ impl Lens {
         key.to_vec()
     }
 
-    /// What holds from `at` on, and up to which key.
+    /// Returns where the rows from `at` onwards are stored, and the key up to which that holds.
     fn from(&self, at: &[u8], end: &Key) -> (Place<'_>, Key) {
         let mut until = end.clone();
         for moving in &self.moves {
@@ -106,7 +103,7 @@ impl Lens {
         (Place::Here, until)
     }
 
-    /// Shows the rows of a range of paths as if each stood under its own.
+    /// Scans a range of visible paths, presenting each row under its visible key.
     pub(super) fn walk(
         &self,
         rows: &dyn Rows,
@@ -124,7 +121,7 @@ impl Lens {
         if order == Order::Reverse {
             pieces.reverse();
         }
-        // Where the walk goes on: behind (in reverse: before) all that was seen or passed over.
+        // The last seek target. The scan resumes there, past everything already visited or skipped.
         let mut sought: Option<Key> = None;
         for (place, piece) in pieces {
             let piece = match (&sought, order) {
@@ -187,7 +184,7 @@ impl Moving {
     }
 
     fn old_range(&self, new: &std::ops::Range<Key>) -> std::ops::Range<Key> {
-        // The end of all that is below a directory does not begin with its name.
+        // The upper bound of a directory's key range does not have the directory's prefix.
         let end = match new.end.starts_with(&self.to) {
             true => self.old_key(&new.end),
             false => keys::under(self.from.clone()).end,
@@ -196,22 +193,19 @@ impl Moving {
     }
 }
 
-/// The rows of a tenant, each entry under its path.
+/// A view of a tenant's rows with the pending-rename overlay applied.
 pub struct Tree<'r> {
     rows: &'r dyn Rows,
     lens: Option<Lens>,
 }
 
 impl<'r> Tree<'r> {
-    /// That of a tenant.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Creates the view for a tenant.
     pub fn of(rows: &'r dyn Rows, tenant: TenantId) -> Result<Self, RowsError> {
         Ok(Self { rows, lens: Lens::of(rows, tenant)? })
     }
 
-    /// Whether rows of it stand elsewhere than under their paths.
+    /// Whether the tree has pending renames.
     pub fn is_moving(&self) -> bool {
         self.lens.is_some()
     }
@@ -239,14 +233,16 @@ impl Rows for Tree<'_> {
     }
 }
 
+/// Checks that an entry may be created at `path`.
+///
 /// # Errors
-/// `overloaded` where something is to be made under a name that a directory had which is still being moved. Not `unavailable`: that is
-/// for a filer that can't be used, and whoever hears it goes to another.
+/// `overloaded` if the path lies under the old name of a pending rename. The code is not `unavailable`, which
+/// means that the filer is unusable and makes gateways switch to another.
 pub(super) fn name_is_free(rows: &dyn Rows, tenant: TenantId, path: &str) -> Applied<()> {
     is_free(rows, tenant, |old| path.starts_with(old))
 }
 
-/// The same for a directory that comes with what is below it.
+/// Like `name_is_free`, for a directory that arrives with its descendants.
 pub(super) fn names_are_free(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Applied<()> {
     is_free(rows, tenant, |old| directory.starts_with(old) || old.starts_with(directory))
 }
@@ -264,7 +260,7 @@ fn is_free(rows: &dyn Rows, tenant: TenantId, is_taken: impl Fn(&str) -> bool) -
     }
 }
 
-/// The moves of a tenant that are under way.
+/// Returns a tenant's pending renames.
 pub(super) fn pending(rows: &dyn Rows, tenant: TenantId) -> Result<MovesRow, RowsError> {
     match read::<TenantRow>(rows, &keys::tenant(tenant))? {
         Some(row) if row.moving => Ok(read(rows, &keys::moves(tenant))?.unwrap_or_default()),
@@ -272,10 +268,7 @@ pub(super) fn pending(rows: &dyn Rows, tenant: TenantId) -> Result<MovesRow, Row
     }
 }
 
-/// A tenant of which rows are still to be carried over: the next after `last`, and behind the last one the first again.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the next tenant after `last` that has pending renames, wrapping around at the end.
 pub fn next_under_way(rows: &dyn Rows, last: Option<TenantId>) -> Result<Option<TenantId>, RowsError> {
     let all = keys::all(Family::Moves);
     let behind = last.map(|last| just_after(&keys::moves(last))..all.end.clone());
@@ -287,7 +280,7 @@ pub fn next_under_way(rows: &dyn Rows, last: Option<TenantId>) -> Result<Option<
     Ok(None)
 }
 
-/// Carries at most `entries` rows of one move of a tenant over.
+/// Moves up to `entries` rows of a tenant's oldest pending rename.
 pub(super) fn carry(
     context: &mut Context<'_, '_>,
     tenant: TenantId,

@@ -1,42 +1,38 @@
-//! The rules of paths. The gateway checks them too; here they are law.
+//! Path validation. The gateway validates paths too, but this check is authoritative.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX};
 
-/// In front of a path this names a tree explicitly; no entry of a tree may begin so.
+/// The prefix that names a tree explicitly in a request path. No entry's path may begin with it.
 pub const RESERVED_FRONT: &str = "tenant:";
 
-/// A text that is no path.
+/// Why a string is not a valid path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// Not text.
     #[error("a path must be UTF-8")]
     NotUtf8,
-    /// Too long.
     #[error("a path has at most {PATH_BYTES_MAX} bytes, this one {0}")]
     TooLong(usize),
     /// Too many segments.
     #[error("a path has at most {PATH_DEPTH_MAX} segments, this one {0}")]
     TooDeep(usize),
-    /// A segment is too long.
     #[error("a segment of a path has at most {SEGMENT_BYTES_MAX} bytes, one of this path {0}")]
     SegmentTooLong(usize),
-    /// Nothing between two slashes, or a slash in front.
+    /// Two consecutive slashes, or a leading slash.
     #[error("a path has no empty segments and no slash in front: {0:?}")]
     EmptySegment(String),
-    /// `.` or `..`.
+    /// A segment is `.` or `..`.
     #[error("a path has no segments . or ..: {0:?}")]
     DotSegment(String),
-    /// NUL.
     #[error("a path has no NUL")]
     Nul,
-    /// The reserved front.
+    /// The path begins with `RESERVED_FRONT`.
     #[error("no path inside a tree begins with {RESERVED_FRONT:?}: {0:?}")]
     Reserved(String),
-    /// A directory's path where a file's was meant.
+    /// A directory path where a file path was expected.
     #[error("a file's path does not end in a slash, and is not empty: {0:?}")]
     NotAFile(String),
-    /// A file's path where a directory's was meant.
+    /// A file path where a directory path was expected.
     #[error("a directory's path ends in a slash: {0:?}")]
     NotADirectory(String),
 }
@@ -47,15 +43,12 @@ impl From<PathError> for Failure {
     }
 }
 
-/// A path inside a tenant's tree that keeps the rules. A directory's ends in a slash; the root's is empty.
+/// A validated path within a tenant's tree. A directory's path ends in a slash, and the root's is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryPath<'a>(&'a str);
 
 impl<'a> EntryPath<'a> {
-    /// Checks the rules.
-    ///
-    /// # Errors
-    /// Says which rule is broken.
+    /// Validates a path.
     pub fn parse(text: &'a str) -> Result<Self, PathError> {
         if text.len() > PATH_BYTES_MAX {
             return Err(PathError::TooLong(text.len()));
@@ -91,40 +84,31 @@ impl<'a> EntryPath<'a> {
         Ok(Self(text))
     }
 
-    /// As [`EntryPath::parse`], for a file.
-    ///
-    /// # Errors
-    /// Also where it names a directory.
+    /// Like [`EntryPath::parse`], but rejects a directory path.
     pub fn file(text: &'a str) -> Result<Self, PathError> {
         let path = Self::parse(text)?;
         if path.is_directory() { Err(PathError::NotAFile(text.to_owned())) } else { Ok(path) }
     }
 
-    /// As [`EntryPath::parse`], for a directory.
-    ///
-    /// # Errors
-    /// Also where it names a file.
+    /// Like [`EntryPath::parse`], but rejects a file path.
     pub fn directory(text: &'a str) -> Result<Self, PathError> {
         let path = Self::parse(text)?;
         if path.is_directory() { Ok(path) } else { Err(PathError::NotADirectory(text.to_owned())) }
     }
 
-    /// The text.
     pub fn as_str(&self) -> &'a str {
         self.0
     }
 
-    /// Whether it names a directory.
     pub fn is_directory(&self) -> bool {
         self.0.is_empty() || self.0.ends_with('/')
     }
 
-    /// Whether it names the root.
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The directories above, from the innermost outwards, without the root.
+    /// The ancestors, from the innermost outwards, excluding the root.
     pub fn parents(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let text = self.0;
         let inner = text.strip_suffix('/').unwrap_or(text);

@@ -1,4 +1,4 @@
-//! A file appears, or is replaced.
+//! Creates or replaces a file.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -21,28 +21,28 @@ use crate::schema::values::{
     Answer, Attribute, Content, EntryRow, FileSummary, TokenRow, TreeChange, UsageRow,
 };
 
-/// Where a put file will stand.
+/// The state of a put's target path.
 pub(super) struct Place<'p> {
-    /// What is there.
+    /// The existing entry, if any.
     pub there: Option<EntryRow>,
-    /// Directories to make, from the innermost outwards.
+    /// The missing parent directories, from the innermost outwards.
     pub missing: Vec<&'p str>,
 }
 
-/// Checks all of a put but its content: path, attributes, what is in the way, condition.
+/// Checks everything about a put except its content: path, attributes, name conflicts and preconditions.
 pub(super) fn place<'p>(rows: &dyn Rows, tenant: TenantId, wanted: &'p PutFile) -> Applied<Place<'p>> {
     let path = EntryPath::file(&wanted.path)?;
     check_attributes(wanted)?;
     let there = entry_at(rows, tenant, path.as_str())?;
     let missing = match &there {
-        // Conditions are of what it leads to, and so is the rest.
+        // The preconditions and the write itself apply to the link's target.
         Some(row) if row.is_link() => return links::in_the_way(path.as_str()),
-        // Its parents exist, and no directory can be beside it.
+        // An existing file has all its parents, and no directory has its name.
         Some(_) => Vec::new(),
         None => {
             name_is_free(rows, tenant, path.as_str())?;
             let missing = missing_parents(rows, tenant, path)?;
-            // Where a parent is missing, nothing can be below it.
+            // If a parent is missing, no directory can have the file's name.
             if missing.is_empty() {
                 no_directory_in_the_way(rows, tenant, path.as_str())?;
             }
@@ -82,7 +82,7 @@ fn check_attributes(wanted: &PutFile) -> Applied<()> {
     Ok(())
 }
 
-/// Applies a put of `content`: new references first, then the entry, then the old references.
+/// Applies a put of `content`. Adds the new references, then writes the entry, then drops the old references.
 pub(super) fn put_file(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -93,7 +93,8 @@ pub(super) fn put_file(
     put_since(context, who, (wanted, content), &before)
 }
 
-/// The same in a command that has given something back already. `before`: what the tenant used until then.
+/// Like `put_file`, for a command that has already released some usage. `before` is the usage at the
+/// command's start.
 pub(super) fn put_since(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -103,7 +104,7 @@ pub(super) fn put_since(
     put_given(context, who, wanted, (before, None))
 }
 
-/// The same of a content that came by a share which can be withdrawn.
+/// Like `put_since`, for a content that may come from the revocable share `came_by`.
 pub(super) fn put_given(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -126,7 +127,7 @@ pub(super) fn put_given(
     stand(context, tenant, (wanted, place), (content, attributes), before)
 }
 
-/// Has a file stand in its place. The references that it needs are there already. `before`: what the tenant used without them.
+/// Writes a file's entry. Its references must already exist, and `before` is the tenant's usage without them.
 pub(super) fn stand(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -137,7 +138,7 @@ pub(super) fn stand(
     let old_size = there.as_ref().map_or(0, |row| row.content.size());
     let logical_bytes = quota::bytes_with(context, tenant, (old_size, content.size()))?;
     make_parents(context, tenant, &missing, wanted.directory_seed)?;
-    // A replaced file stays the same file: grants name its id.
+    // A replaced file keeps its id, because grants refer to it.
     let id = there.as_ref().map_or(wanted.entry_id, |row| row.id);
     let row = EntryRow {
         id,
@@ -191,7 +192,7 @@ fn take_content(
     }
 }
 
-/// Drops what an entry that goes away counted on.
+/// Releases the references of a removed or replaced entry.
 pub(super) fn drop_content(
     context: &mut Context<'_, '_>,
     tenant: TenantId,

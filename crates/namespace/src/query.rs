@@ -1,5 +1,5 @@
-//! Questions about one snapshot of the rows. Each begins with the token: who asks is looked up in the same snapshot as
-//! what is asked for.
+//! Read-only queries on one snapshot of the rows. The caller's token is checked in the same snapshot as the
+//! data.
 
 use std::collections::HashMap;
 
@@ -35,18 +35,17 @@ use crate::schema::values::{
     StagingRow, TenantRow, TokenRow, UsageRow,
 };
 
-/// Who is behind a token.
+/// The identity behind a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WhoIs {
-    /// The principal.
     pub principal: TokenRow,
     /// The name of its tenant.
     pub tenant_name: String,
-    /// The name of the user whose token it is; `None`: it is the tenant's own.
+    /// The user's name, or `None` for one of the tenant's own keys.
     pub user: Option<String>,
 }
 
-/// Who is behind a token.
+/// Identifies the holder of a token.
 ///
 /// # Errors
 /// `unauthenticated`.
@@ -62,20 +61,21 @@ pub fn whoami(rows: &dyn Rows, token: &TokenHash) -> Applied<WhoIs> {
     }
 }
 
-/// What is known before bytes move.
+/// The result of checking a put before its bytes are uploaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checked {
-    /// The tenant of the caller.
+    /// The tenant whose tree is written.
     pub tenant: TenantId,
-    /// The same request took effect before, under its `Idempotency-Key`.
+    /// The stored reply, if the same request was already applied.
     pub answered: Option<Answer>,
-    /// The put needs no bytes: there are none, or the tenant owns them.
+    /// The put needs no upload, because the file is empty or the tenant already has the content.
     pub needs_no_bytes: bool,
-    /// What bytes that come are to be sealed with.
+    /// The mode and secret with which to encrypt uploaded bytes.
     pub seal: Option<SealWith>,
-    /// How the file is to be cut. Looked up only where no content is known.
+    /// The chunking policy. Looked up only if the content is not yet known.
     pub chunking: Chunking,
-    /// Some request was answered under the `Idempotency-Key`. Whether it was this one is not known yet.
+    /// A request with this `Idempotency-Key` was already answered. It is not yet known whether it was this
+    /// one.
     pub was_asked: bool,
 }
 
@@ -86,12 +86,12 @@ impl Checked {
     }
 }
 
-/// What is known of a content before it comes.
+/// The advance information about a put's content.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Coming<'k> {
-    /// All of it.
+    /// The complete content, if the gateway has already read it.
     pub known: Option<&'k NewContent>,
-    /// Its bytes, as they were announced.
+    /// The declared length in bytes.
     pub size: Option<u64>,
 }
 
@@ -101,11 +101,11 @@ impl<'k> From<Option<&'k NewContent>> for Coming<'k> {
     }
 }
 
-/// Checks a put as far as it is known: token, permission, path, condition, quota, `Idempotency-Key`. `numbered`: the session and
-/// sequence under which it would be committed; whose answer was lost gets it again.
+/// Checks the known parts of a put: token, permission, path, preconditions, quota and `Idempotency-Key`.
+/// `numbered` is the session and sequence number of its commit, so that a retry gets the stored reply.
 ///
 /// # Errors
-/// What the commit would refuse now.
+/// Any error with which the commit would currently fail.
 pub fn check_put<'k>(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
@@ -116,7 +116,7 @@ pub fn check_put<'k>(
     let visitor = visit(rows, caller)?;
     let who = visitor.who;
     let tenant = who.tenant;
-    // First of all, as when a command is applied: after its own effect the same put may look forbidden.
+    // Check this first, as when applying a command. The put's own effect could make its retry look forbidden.
     if let Some((session, sequence)) = numbered
         && let Some(answer) = put_before(rows, session, sequence)?
     {
@@ -142,11 +142,11 @@ pub fn check_put<'k>(
     };
     let chunking = match known {
         None => chunking::wanted(rows, tenant, &wanted.path, size)?,
-        // It is one chunk already.
+        // A known content is a single chunk.
         Some(_) => Chunking::default(),
     };
     let standing = (place.there.as_ref(), place.missing.len());
-    // What is there by its own first time takes no room again.
+    // A retry needs no more quota if its first attempt was applied.
     if !was_asked {
         let after = visitor.told(quota::admit(rows, tenant, standing, (size, chunking)))?;
         if size != Some(0) {
@@ -158,28 +158,29 @@ pub fn check_put<'k>(
         _ => None,
     };
     let (is_there, seal) = encryption::query::coming(rows, tenant, Some(&wanted.path), chunk)?;
-    // What the tenant has is nothing that its guests should find out.
+    // Restricted callers must not learn which contents the tenant has.
     let is_told = is_there && visitor.guest_of.is_none();
     let needs_no_bytes = is_told || matches!(known, Some(NewContent::Empty));
     Ok(Checked { tenant, answered: None, needs_no_bytes, seal, chunking, was_asked })
 }
 
-/// Which chunks of a file are wanted.
+/// Selects the chunks of a file to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WantedChunks {
-    /// From the one that holds this byte on.
+    /// Start at the chunk that contains this byte.
     pub offset: u64,
-    /// Instead of `offset`: from the one that holds the first of the last so many bytes.
+    /// If set, overrides `offset`: start this many bytes before the end of the file.
     pub suffix: Option<u64>,
-    /// At most so many.
+    /// Maximum number of chunks.
     pub count: u32,
 }
 
-/// An entry with some of its chunks. Chunks beyond the end of the file are none, not an error. What a link leads to is found by its path, and says where
-/// it stands.
+/// Returns an entry with some of its chunks. A range past the end of the file gives no chunks and no error. A
+/// path through a link returns the target's entry under the requested path, with the target's location.
 ///
 /// # Errors
-/// `unauthenticated`, `invalid_path`, `not_found`, `is_directory`, `not_directory`; those of [`links::follow`].
+/// `unauthenticated`, `invalid_path`, `not_found`, `is_directory`, `not_directory`; those of
+/// [`links::follow`].
 pub fn resolve(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
@@ -233,7 +234,7 @@ fn with_chunks(
     Ok((entry.into_info(path.as_str().to_owned()), chunks))
 }
 
-/// Says why nothing is found at a path.
+/// Returns the error that explains why a path has no entry.
 pub(super) fn absent<T>(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<T> {
     if path.is_directory() {
         no_file_in_the_way(rows, tenant, path.as_str())?;
@@ -278,7 +279,7 @@ fn chunk_at(
     let (id, chunk_count, size) = manifest;
     let broken = || RowsError::Contradiction(format!("manifest {id} does not cover byte {offset}"));
     let (mut low, mut high) = (0u32, chunk_count);
-    // Chunks are mostly of one size: the first guess is mostly right.
+    // Chunks usually have equal sizes, so the first guess is usually right.
     let share = u128::from(offset) * u128::from(chunk_count) / u128::from(size.max(1));
     let mut guess = u32::try_from(share).unwrap_or(u32::MAX);
     while low < high {
@@ -303,7 +304,7 @@ fn chunk_at(
     Err(broken())
 }
 
-/// At most `count` chunks from chunk `number` on.
+/// Returns up to `count` chunks, starting at chunk `number`.
 fn chunks_from(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -316,10 +317,11 @@ fn chunks_from(
     wanted.into_iter().map(|(this, offset, chunk)| located(rows, tenant, this, offset, chunk)).collect()
 }
 
-/// Chunks of a manifest of the caller's tenant. Fewer than asked for at the end of the file.
+/// Returns chunks of a manifest in the addressed tree, fewer than `count` at the end of the file.
 ///
 /// # Errors
-/// `not_found` where the manifest is not the tenant's, or went away while it was read; `forbidden` where the tree is not open to the caller, or not any more.
+/// `not_found` if the tenant has no such manifest, or it was removed during the download; `forbidden` if the
+/// caller has no access to the tree, or has lost it.
 pub fn read_manifest(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
@@ -329,11 +331,11 @@ pub fn read_manifest(
 ) -> Applied<Vec<LocatedChunk>> {
     let visitor = visit(rows, caller)?;
     let tenant = visitor.who.tenant;
-    // A leaf says nothing of the files that have it, nor whether they may be read.
+    // A shared leaf does not record which files use it, so access to it cannot be checked.
     let row = if is_leaf(id) { None } else { read::<ManifestRow>(rows, &keys::manifest(tenant, id))? };
     let is_there = row.as_ref().is_some_and(|row| matches!(row.state, ManifestState::Published { .. }));
     let may = visitor.may_now(rows, Need::Part(Relation::VIEWER));
-    // What was granted on a file goes with it: that shuts nobody out.
+    // A deleted file's grants are removed with it, which must not be reported as a revocation.
     if is_there {
         may.map_err(shut_out)?
     } else {
@@ -354,8 +356,9 @@ pub fn read_manifest(
     }
 }
 
-/// Whoever is not let in is told elsewhere that there is nothing. Here that would say that the file was removed, and a gateway goes on for a while with what it
-/// knows of one. Nobody finds out anything by the difference: nobody can guess the id of a manifest.
+/// Turns a denial from `not_found` into `forbidden`. Here `not_found` would mean that the file was deleted,
+/// and a gateway then keeps serving the chunks that it already knows for a while. The difference reveals
+/// nothing, because manifest ids cannot be guessed.
 fn shut_out(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::Failure(Failure { code: ErrorCode::NotFound, message }) => {
@@ -365,7 +368,7 @@ fn shut_out(refusal: Refusal) -> Refusal {
     }
 }
 
-/// Which contents the caller's tenant owns with a live copy. Guests hear of none.
+/// Returns, for each hash, whether the tenant has a live copy. Always false for restricted callers.
 ///
 /// # Errors
 /// `unauthenticated`.
@@ -378,25 +381,27 @@ pub fn find_own(rows: &dyn Rows, caller: impl Into<Caller>, hashes: &[ContentHas
     hashes.iter().map(|hash| Ok(content::owns(rows, tenant, hash)?.is_some())).collect()
 }
 
-/// Which entries are listed.
+/// Selects the entries to list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListQuery {
-    /// Where: empty or with a slash at its end.
+    /// Empty for the root; otherwise ends in a slash.
     pub directory: String,
-    /// Only what has a name there that begins so. It has no slash.
+    /// Only names in `directory` with this prefix. Contains no slash.
     pub prefix: String,
-    /// With all that is below, or only what is in it.
+    /// Include all descendants, not only direct children.
     pub recursive: bool,
-    /// At most so many; 0: the default.
+    /// Maximum number of entries. 0 selects the default.
     pub limit: usize,
-    /// Only what comes after this, relative to `directory`.
+    /// Cursor: start after this path, relative to `directory`.
     pub after: String,
 }
 
-/// One page of entries, and whether there are more. What is in a directory that a link leads to is listed under the path of the link.
+/// Returns one page of entries, and whether there are more. A linked directory's entries are listed under the
+/// link's path.
 ///
 /// # Errors
-/// `unauthenticated`, `invalid_path`, `invalid_argument`, `not_found`, `not_directory`; those of [`links::follow`].
+/// `unauthenticated`, `invalid_path`, `invalid_argument`, `not_found`, `not_directory`; those of
+/// [`links::follow`].
 pub fn list(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
@@ -434,7 +439,7 @@ pub fn list(
     Ok((entries, more))
 }
 
-/// A page of a directory that is there.
+/// Lists one page of an existing directory.
 fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<EntryInfo>, bool), RowsError> {
     let tenant = visitor.who.tenant;
     let limit = match query.limit {
@@ -453,7 +458,7 @@ fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<En
         let below = key.get(front_len..).unwrap_or_default();
         let slash = below.iter().position(|b| *b == b'/');
         if let Some(slash) = slash.filter(|slash| !query.recursive && slash + 1 < below.len()) {
-            // Inside a subdirectory that the cursor stands in.
+            // The cursor points inside a subdirectory, so skip the rest of it.
             return Ok(Walk::Seek(past_directory(key, front_len + slash)));
         }
         if entries.len() == limit || bytes >= LIST_PAGE_BYTES_MAX {
@@ -471,12 +476,12 @@ fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<En
                 None => *shares.entry(share).or_insert(is_withdrawn(rows, share)?),
             },
         };
-        // Where it leads is nothing that guests were shown.
+        // Restricted callers may not see a link's target.
         let link = if visitor.guest_of.is_none() { links::target_of(rows, &entry)? } else { None };
         let info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };
         entries.push(if is_closed { closed(info, visitor.is_stranger()) } else { info });
         Ok(match slash {
-            // However much is below it, one seek goes past.
+            // One seek skips the subdirectory, whatever its size.
             Some(slash) if !query.recursive => Walk::Seek(past_directory(key, front_len + slash)),
             _ => Walk::On,
         })
@@ -484,8 +489,8 @@ fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<En
     Ok((entries, more))
 }
 
-/// What is shown of a file that the caller may not read, so that it can be removed. What it holds is not his business, or not any more. To strangers it never was:
-/// they are not told either how much that is, and of which type.
+/// Redacts a file that the caller may not read, but must see in order to delete it. The content's identity is
+/// hidden. Other tenants never had access, so they do not see its size, media type or user metadata either.
 fn closed(info: EntryInfo, is_stranger: bool) -> EntryInfo {
     let info = EntryInfo { content_hash: None, manifest: None, ..info };
     match is_stranger {
@@ -494,7 +499,7 @@ fn closed(info: EntryInfo, is_stranger: bool) -> EntryInfo {
     }
 }
 
-/// The first key after all that is below the directory whose slash stands at `slash`.
+/// The first key past all descendants of the directory whose slash is at index `slash`.
 fn past_directory(key: &[u8], slash: usize) -> Vec<u8> {
     keys::under(key.get(..=slash).unwrap_or(key).to_vec()).end
 }
@@ -509,25 +514,22 @@ fn start_after(mut front: Vec<u8>, query: &ListQuery) -> Vec<u8> {
     front
 }
 
-/// Sums, and what each tenant uses.
+/// Cluster-wide totals and per-tenant usage.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Sums {
-    /// Over all tenants.
+    /// Totals over all tenants.
     pub counters: Counters,
     /// The log time, in ms.
     pub log_ms: u64,
     /// Each tenant's id, name and usage.
     pub tenants: Vec<(TenantId, String, UsageRow)>,
-    /// What waits to be collected.
+    /// Garbage collection statistics.
     pub garbage: Garbage,
-    /// What is in no volume yet.
+    /// Staged contents that are not yet in a volume.
     pub staging: StagingRow,
 }
 
-/// Sums, and what each tenant uses.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the cluster-wide totals and per-tenant usage.
 pub fn sums(rows: &dyn Rows) -> Result<Sums, RowsError> {
     let mut tenants = Vec::new();
     rows.walk(&keys::all(Family::Tenant), Order::Forward, &mut |key, value| {

@@ -1,4 +1,4 @@
-//! What a tenant may use. Checked twice: before bytes move, and in the commit, where it is exact.
+//! Quota enforcement. A write is checked twice: early, before bytes are uploaded, and exactly in its commit.
 
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
@@ -11,10 +11,11 @@ use crate::limits::TENANT_BYTES_MAX;
 use crate::schema::keys;
 use crate::schema::values::{EntryRow, Quota, UsageRow};
 
-/// From this version of what commands do on a tenant has at most [`TENANT_BYTES_MAX`]; before, what 64 bits hold.
+/// First state-machine version that limits a tenant to [`TENANT_BYTES_MAX`]. Earlier versions allow
+/// `u64::MAX`.
 const BYTES_BOUNDED_SINCE: u8 = 5;
 
-/// What a tenant uses.
+/// Returns a tenant's usage row.
 pub(super) fn usage(rows: &dyn Rows, tenant: TenantId) -> Result<UsageRow, RowsError> {
     Ok(read(rows, &keys::usage(tenant))?.unwrap_or_default())
 }
@@ -23,15 +24,16 @@ pub(super) fn bytes(usage: &UsageRow) -> u64 {
     usage.logical_bytes.saturating_add(usage.uploading_bytes)
 }
 
-/// Files and directories: either is a row that somebody has to keep.
+/// Files and directories both count, because each takes a metadata row.
 fn objects(usage: &UsageRow) -> u64 {
     usage.files.saturating_add(usage.directories)
 }
 
-/// The bytes of a tenant's files once one of `size` bytes stands where `gone` bytes did.
+/// Returns a tenant's total file bytes after a file of `size` bytes replaces one of `gone` bytes.
 ///
 /// # Errors
-/// `quota_exceeded` where not every engine could count them. Copies cost a client nothing: without a limit he comes that far.
+/// `quota_exceeded` if not every engine could represent the total. Server-side copies cost a client nothing,
+/// so a tenant without a quota can get that far.
 pub(super) fn bytes_with(
     context: &Context<'_, '_>,
     tenant: TenantId,
@@ -39,7 +41,7 @@ pub(super) fn bytes_with(
 ) -> Applied<u64> {
     let before = usage(context.batch, tenant)?.logical_bytes;
     let max = if context.version < BYTES_BOUNDED_SINCE { u64::MAX } else { TENANT_BYTES_MAX };
-    // Whoever has more already may do what does not add to it.
+    // A tenant that is already above the limit may still make changes that do not add to its total.
     let after = before.saturating_sub(gone).checked_add(size).filter(|after| *after <= max.max(before));
     match after {
         Some(bytes) => Ok(bytes),
@@ -50,11 +52,11 @@ pub(super) fn bytes_with(
     }
 }
 
-/// Looks at what a command has done to a tenant's usage since it was `before`. Whoever is beyond a limit already may do
-/// what does not add to it.
+/// Checks a command's effect on a tenant's usage, compared with `before`. A tenant that is already above a
+/// limit may still make changes that do not add to it.
 ///
 /// # Errors
-/// `quota_exceeded` where it goes beyond a hard limit.
+/// `quota_exceeded` if the command exceeds a hard limit.
 pub(super) fn settle(context: &Context<'_, '_>, tenant: TenantId, before: &UsageRow) -> Applied<()> {
     let after = usage(context.batch, tenant)?;
     within(before, &after)?;
@@ -69,10 +71,7 @@ pub(super) fn settle(context: &Context<'_, '_>, tenant: TenantId, before: &Usage
     Ok(())
 }
 
-/// Whether a tenant may go from one to the other.
-///
-/// # Errors
-/// `quota_exceeded`.
+/// Fails with `quota_exceeded` if the step from `before` to `after` increases usage beyond a hard limit.
 pub(super) fn within(before: &UsageRow, after: &UsageRow) -> Applied<()> {
     let beyond = |max: Option<u64>, before, after| max.filter(|max| after > *max && after > before);
     if let Some(max) = beyond(after.quota.hard_bytes, bytes(before), bytes(after)) {
@@ -95,7 +94,7 @@ pub(super) fn within(before: &UsageRow, after: &UsageRow) -> Applied<()> {
     Ok(())
 }
 
-/// Whether so many bytes, files and directories more are surely no more than a tenant may have, whatever they replace.
+/// Whether this many more bytes and objects certainly fit the quota, even if they replace nothing.
 pub(super) fn has_room(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -107,7 +106,8 @@ pub(super) fn has_room(
         && fits(usage.quota.hard_objects, objects(&usage), more_objects))
 }
 
-/// Whether a file of `size` bytes may come, as far as that is known before, and what the tenant would use with it. `missing`: directories that are made for it.
+/// The early quota check for a file of `size` bytes. Returns the tenant's usage with the file. `missing` is
+/// the number of parent directories to create.
 ///
 /// # Errors
 /// `quota_exceeded`.
@@ -123,7 +123,7 @@ pub(super) fn admit(
         Chunking::Fixed => size <= CHUNK_BYTES_MAX as u64,
         Chunking::Content => size <= CUT_BYTES_MIN as u64,
     };
-    // Of several chunks: the old file counts until the new one is complete.
+    // For a multi-chunk upload, the old file counts until the new one is complete.
     let goes = there.filter(|_| is_one_chunk).map_or(0, |old| old.content.size());
     let after = UsageRow {
         logical_bytes: before.logical_bytes.saturating_sub(goes).saturating_add(size),

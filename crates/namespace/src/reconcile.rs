@@ -1,4 +1,5 @@
-//! Records and needles compared: what no record names, and which copies there should be.
+//! Queries for comparing the metadata with the volumes: which needles are orphans, and which copies should
+//! exist.
 
 use hay_common::ids::{ContentHash, Cookie, NeedleKey, VolumeId};
 use hay_common::model::{Copy, CopyState, Location};
@@ -8,10 +9,7 @@ use crate::schema::encryption::{SealedNeedleRow, sealed_copy, sealed_needles};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{CopyRow, Row};
 
-/// For each of a volume's needles whether a record names it.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns, for each of a volume's needles, whether a copy row names it.
 pub fn are_named(
     rows: &dyn Rows,
     volume: VolumeId,
@@ -31,7 +29,7 @@ fn is_named(rows: &dyn Rows, volume: VolumeId, key: NeedleKey, cookie: Cookie) -
     if found {
         return Ok(true);
     }
-    // Nothing in the key of an encrypted one says what it holds.
+    // An encrypted needle's key does not reveal its content hash, so use the needle index.
     let mut copies = Vec::new();
     rows.walk(&sealed_needles(key), Order::Forward, &mut |key, value| {
         let copy = sealed_copy(key).ok_or_else(|| RowsError::cut_short(Family::SealedNeedle))?;
@@ -47,13 +45,10 @@ fn is_named(rows: &dyn Rows, volume: VolumeId, key: NeedleKey, cookie: Cookie) -
     Ok(false)
 }
 
-/// Copies that somebody may need, and the last content that they are of; `None` at the end.
+/// Copies that are not marked for deletion, and the last content hash as a cursor (`None` at the end).
 pub type Needed = (Vec<(ContentHash, Copy)>, Option<ContentHash>);
 
-/// Copies of the contents after `after`, at most `max` and then the rest of a content's.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns about `max` copies of the contents after `after`. A content's copies are never split across pages.
 pub fn needed(rows: &dyn Rows, after: Option<ContentHash>, max: usize) -> Result<Needed, RowsError> {
     let all = keys::all(Family::Copy);
     let from = after.map_or(all.start, |hash| keys::copies(&hash).end);

@@ -1,5 +1,6 @@
-//! What came with uploads that were refused, or broke off: no file has it, and it takes room all the same until it is collected. So it counts beside the
-//! quota for a while, and who fills the disk by it sends nothing more (docs/design/gateway-and-rpc.md).
+//! Accounting for refused and interrupted uploads. Their bytes belong to no file, but occupy disk space until
+//! garbage collection. They therefore count against a separate limit for a while, and a tenant that exceeds
+//! it cannot upload (docs/design/gateway-and-rpc.md).
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::ManifestId;
@@ -20,26 +21,26 @@ use crate::schema::keys;
 use crate::schema::refused::{RefusedRow, refused};
 use crate::schema::values::{Answer, TokenRow, UsageRow};
 
-/// From this version of what commands do on it is counted.
+/// First state-machine version that counts refused uploads.
 pub const SINCE: u8 = 4;
 
-/// Gives up what was stored for an upload that comes to nothing. Its gateway sends nothing more that counts on it.
+/// Discards the stored chunks of a failed upload. The gateway sends no further commands that reference them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discard {
-    /// The list that it had already.
+    /// The upload's unpublished manifest, if it has one.
     pub manifest: Option<ManifestId>,
-    /// Bytes that were stored for that.
+    /// Bytes that were stored for that manifest.
     pub stored_bytes: u64,
-    /// What was stored besides, and is in no list.
+    /// Further stored chunks that are not in the manifest.
     pub chunks: Vec<ChunkRef>,
 }
 
-/// Bytes of a content that are to be stored.
+/// Bytes that a gateway is about to store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Coming {
-    /// As they will count.
+    /// The size as it will count against the quota.
     pub bytes: u64,
-    /// Whether they may be all of a file, which then takes the place of the one that is there.
+    /// Whether the bytes may be the whole file, and so replace the existing file in one commit.
     pub replaces: bool,
 }
 
@@ -63,8 +64,8 @@ pub(super) fn discard(
     Ok(Answer::Abandoned)
 }
 
-/// Counts what no file will have: for the tenant of whoever sent it, whosever tree it was for. Else any guest could have others refused. Only where
-/// there is a limit to which it counts.
+/// Counts refused bytes against the sender's own tenant, whichever tree they were for. Otherwise any
+/// restricted caller could block the owner's uploads. Only tenants with a hard byte quota are tracked.
 pub(super) fn note(context: &mut Context<'_, '_>, token: &TokenHash, bytes: u64) -> Result<(), RowsError> {
     let Some(TokenRow { tenant, .. }) = context.read(&keys::token(token))? else { return Ok(()) };
     if bytes == 0 || usage(context.batch, tenant)?.quota.hard_bytes.is_none() {
@@ -76,10 +77,10 @@ pub(super) fn note(context: &mut Context<'_, '_>, token: &TokenHash, bytes: u64)
     Ok(())
 }
 
-/// Whether a visitor may send something with which the tenant of the tree would use `after`.
+/// Checks that the caller may upload data that would bring the tree's usage to `after`.
 ///
 /// # Errors
-/// `quota_exceeded` while too much of what his own tenant sent came to nothing.
+/// `quota_exceeded` while the caller's own tenant has too many refused bytes.
 pub(super) fn may_send(rows: &dyn Rows, visitor: &Visitor, after: UsageRow) -> Applied<()> {
     let tenant = visitor.guest_of.unwrap_or(visitor.who.tenant);
     let after = if tenant == visitor.who.tenant { after } else { usage(rows, tenant)? };
@@ -90,12 +91,12 @@ pub(super) fn may_send(rows: &dyn Rows, visitor: &Visitor, after: UsageRow) -> A
     if held == 0 || bytes(&after).saturating_add(held) <= most {
         return Ok(());
     }
-    // Without numbers: how much a tenant stores is nothing that all of its users should find out.
+    // The message has no numbers, because not all of a tenant's users may know its usage.
     let text = "too much that your tenant sent was refused or broke off, and takes room until it is removed: try again in an hour or two";
     refuse(ErrorCode::QuotaExceeded, text)
 }
 
-/// Whether bytes may be stored for which a tenant will have a reference: asked before they are, as the commit would refuse them.
+/// Checks, before bytes are stored, that their commit would not be refused.
 ///
 /// # Errors
 /// `quota_exceeded`, `forbidden`; those of [`visit`].

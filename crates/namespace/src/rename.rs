@@ -1,4 +1,4 @@
-//! Files and directories get other names.
+//! Renames of files and directories.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -20,9 +20,9 @@ use crate::limits::{RENAME_AT_ONCE_BYTES, RENAME_CHECKED_MAX, RENAMES_UNDER_WAY_
 use crate::schema::keys::{self, Key};
 use crate::schema::values::{Answer, FileSummary, Move, TenantRow, TokenRow, TreeChange};
 
-/// Renames a file or a directory. It takes effect as a whole, however much is below: see [`super::moves`].
+/// Renames a file or directory atomically, whatever its size: see [`super::moves`].
 pub(super) fn rename(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Rename) -> Applied<Answer> {
-    // It adds the directories above the new name.
+    // A rename can create parent directories, which count against the quota.
     let before = quota::usage(context.batch, who.tenant)?;
     let answer = give_name(context, who, wanted)?;
     quota::settle(context, who.tenant, &before)?;
@@ -108,7 +108,7 @@ fn check_names(from: EntryPath<'_>, to: EntryPath<'_>) -> Applied<()> {
 }
 
 /// # Errors
-/// `not_directory` or `is_directory` where the other kind stands at the path.
+/// `not_directory` or `is_directory` if an entry of the other kind has the name.
 fn nothing_else_in_the_way(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<()> {
     match path.is_directory() {
         true => no_file_in_the_way(rows, tenant, path.as_str()),
@@ -116,7 +116,7 @@ fn nothing_else_in_the_way(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_
     }
 }
 
-/// Removes what stands at the new name, where it may go. Says whether anything did.
+/// Removes the entry at the new path, if it may be replaced. Returns whether there was one.
 fn make_room(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -144,7 +144,7 @@ fn make_room(
     Ok(true)
 }
 
-/// Lets a directory have its new name, and its rows follow.
+/// Records a pending rename. The new name is visible immediately, and the rows move in the background.
 fn begin_move(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -178,7 +178,7 @@ fn begin_move(
     let (bytes, depth) = match longest_after(from, to, (row.path_bytes_max.into(), row.path_depth_max.into()))
     {
         Some(fits) => fits,
-        // Some path of the tenant is too long for that. Perhaps it is not one of these.
+        // The tenant's longest path would not fit, but it may lie outside this directory.
         None => {
             let longest = longest_below(context.batch, tenant, from)?;
             match longest.and_then(|longest| longest_after(from, to, longest)) {
@@ -207,15 +207,14 @@ fn too_long(from: &str, to: &str, unknown: bool) -> Applied<()> {
     )
 }
 
-/// Bytes and segments of the longest and the deepest path, after those of `from` were renamed to `to`; `None` where that
-/// is too much.
+/// The greatest path length and depth after renaming `from` to `to`, or `None` if either exceeds its limit.
 fn longest_after(from: &str, to: &str, (bytes, depth): (usize, usize)) -> Option<(usize, usize)> {
     let bytes = (bytes + to.len()).saturating_sub(from.len());
     let depth = (depth + segments(to)).saturating_sub(segments(from));
     (bytes <= PATH_BYTES_MAX && depth <= PATH_DEPTH_MAX).then_some((bytes, depth))
 }
 
-/// Bytes and segments of the longest and the deepest path of a directory; `None` where there are too many to look at.
+/// The greatest path length and depth in a directory, or `None` if it has too many entries to scan.
 fn longest_below(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -238,7 +237,7 @@ fn segments(path: &str) -> usize {
     path.trim_end_matches('/').split('/').count()
 }
 
-/// Keeps account of how long and how deep a tenant's paths are, for a rename that can't look at all of them.
+/// Tracks the tenant's greatest path length and depth, so that a large rename need not scan all paths.
 pub(super) fn note_path(
     context: &mut Context<'_, '_>,
     tenant: TenantId,

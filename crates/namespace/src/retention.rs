@@ -1,4 +1,5 @@
-//! Numbered rows that are kept for a time: the oldest go first, a bounded piece at a time. An index by the time of the oldest row says whose turn it is.
+//! Time-based expiry of sequences of numbered rows, oldest first and in bounded batches. An index keyed by
+//! the time of each sequence's oldest row shows which is due next.
 
 use super::apply::{Context, log_time};
 use super::command::Reply;
@@ -6,12 +7,13 @@ use super::rows::{Order, Rows, RowsError, first};
 use crate::limits::CHANGES_FORGOTTEN_MAX;
 use crate::schema::keys::{self, Family, Key};
 
-/// Up to which moment rows are forgotten. `None`: the log has not lived that long.
+/// Rows up to the returned time have expired. `None` if log time is below the retention period.
 fn due_until(rows: &dyn Rows, kept_ms: u64) -> Result<Option<u64>, RowsError> {
     Ok(log_time(rows)?.checked_sub(kept_ms))
 }
 
-/// Whether something of the index `family` could be forgotten now: a look is cheap, a command is a sync.
+/// Whether any sequence in the index `family` has expired rows. Checking first avoids a command, which costs
+/// a sync.
 pub(super) fn is_due(rows: &dyn Rows, family: Family, kept_ms: u64) -> Result<bool, RowsError> {
     match due_until(rows, kept_ms)? {
         Some(until_ms) => Ok(first(rows, &keys::until(family, until_ms), Order::Forward)?.is_some()),
@@ -19,8 +21,8 @@ pub(super) fn is_due(rows: &dyn Rows, family: Family, kept_ms: u64) -> Result<bo
     }
 }
 
-/// Forgets what was kept for `kept_ms`, at most `max` rows. `drop_oldest` is given a key of the index, up to which moment rows go, and how many at most;
-/// it says how many went, and puts what is left into the index again.
+/// Removes up to `max` rows that are older than `kept_ms`. `drop_oldest` receives an index key, the cutoff
+/// time and a row limit. It returns the number of rows removed, and reindexes the sequence if any remain.
 pub(super) fn forget(
     context: &mut Context<'_, '_>,
     (family, kept_ms, max): (Family, u64, u32),
@@ -36,7 +38,7 @@ pub(super) fn forget(
             return Ok(Reply::Swept { done: done as u64, more: false });
         };
         context.batch.remove(key.clone());
-        // An entry of the index counts even where nothing of it is due, so that the command is bounded.
+        // Each index entry counts as at least one row, so that the command is bounded.
         done += drop_oldest(context, &key, until_ms, max - done)?.max(1);
     }
     Ok(Reply::Swept { done: done as u64, more: true })

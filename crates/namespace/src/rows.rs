@@ -1,4 +1,4 @@
-//! Rows as the namespace sees them: an ordered map to read, and a batch of changes over it.
+//! The read interface to the metadata: an ordered key-value map.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -12,107 +12,99 @@ use crate::schema::values::{DecodeRowError, Row};
 /// Why rows could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowsError {
-    /// It would have to wait for the disk, and was told not to.
+    /// The read would have to wait for the disk, but was required not to block.
     #[error("not in memory")]
     NotCached,
-    /// What was read is not what was written, or newer than this program.
+    /// A row is corrupt, or its format is newer than this program.
     #[error(transparent)]
     Decode(#[from] DecodeRowError),
     /// Rows contradict each other.
     #[error("the metadata contradicts itself: {0}")]
     Contradiction(String),
-    /// All filers agreed to do what this program does not know.
+    /// The active state-machine version is newer than this program supports.
     #[error(
         "it is used in version {in_use} of what commands do; this program knows versions up to {known}: use the newer program"
     )]
     Newer {
-        /// The version that is in use.
+        /// The active version.
         in_use: u8,
-        /// The newest that is known.
+        /// The highest supported version.
         known: u8,
     },
-    /// The engine below failed.
+    /// The storage engine failed.
     #[error("the storage engine failed")]
     Engine(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl RowsError {
-    /// A key has less in it than those of its family have.
+    /// The error for a key that is too short for its family.
     pub(super) fn cut_short(family: Family) -> Self {
         Self::Contradiction(format!("a key of {family:?} is cut short"))
     }
 }
 
-/// What to do after a row.
+/// How a scan continues after a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Walk {
-    /// Go on to the next.
+    /// Continue with the next row.
     On,
-    /// Go on at this key, or the next after it (in reverse: before it). Never backwards.
+    /// Continue at this key, or the nearest one past it in scan order. Must not seek backwards.
     Seek(Key),
-    /// Enough.
+    /// End the scan.
     Stop,
 }
 
-/// In which order rows are walked.
+/// The direction of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// By rising keys.
+    /// Ascending keys.
     Forward,
-    /// By falling keys.
+    /// Descending keys.
     Reverse,
 }
 
-/// Sees rows, one after the other.
+/// The callback of a scan. Receives each key and value.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<Walk, RowsError> + 'v;
 
-/// An ordered map from keys to values, at one moment.
+/// A snapshot of an ordered key-value map.
 pub trait Rows {
-    /// The value of a key.
-    ///
-    /// # Errors
-    /// See [`RowsError`].
+    /// Returns the value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError>;
 
-    /// Shows the rows of `range` to `visit`.
-    ///
-    /// # Errors
-    /// See [`RowsError`]; also those of `visit`.
+    /// Calls `visit` for each row in `range`, and passes on its errors.
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError>;
 
-    /// These will be asked for. Whoever pays for each question asks for them together.
-    ///
-    /// # Errors
-    /// See [`RowsError`].
+    /// A prefetch hint. An engine with a cost per query can fetch these keys together.
     fn look_ahead(&self, _keys: Vec<Key>) -> Result<(), RowsError> {
         Ok(())
     }
 
-    /// The row of a key, where it is at hand decoded.
+    /// Returns a hot row from the cache of decoded rows.
     fn often(&self, _key: &[u8]) -> Option<Often> {
         None
     }
 
-    /// This is the row of a key. It may be kept at hand, for whoever asks next.
+    /// Offers a decoded hot row to the cache.
     fn note(&self, _key: &[u8], _row: Often) {}
 
-    /// Whether somebody sees a directory, and so all that is in it, until one of these rows changes. `None`: that was not found out yet.
+    /// Looks up the decision cache: whether a principal may view a directory and all its contents. `None` is
+    /// a miss.
     fn sees(&self, _sight: &Sight) -> Option<bool> {
         None
     }
 
-    /// That was found out. It may be kept at hand, for whoever asks next.
+    /// Offers a decision to the decision cache.
     fn note_sight(&self, _sight: Sight, _sees: bool) {}
 
-    /// The clock of whoever reads, in ms since 1970, where that matters; 0: the log time alone counts.
+    /// The reader's wall clock, in ms since the Unix epoch, for expiry checks. With 0, only log time is used.
     fn clock_ms(&self) -> u64 {
         0
     }
 }
 
-/// Rows that are read at a moment. The log time may be far behind it after a standstill, and what has expired must not hold again.
+/// Rows paired with the reader's wall clock. Log time can lag far behind after downtime, and expired keys and
+/// grants must not become valid again.
 pub struct At<'r> {
-    /// The rows.
     pub rows: &'r dyn Rows,
     /// See [`Rows::clock_ms`].
     pub clock_ms: u64,
@@ -140,10 +132,7 @@ impl Rows for At<'_> {
     }
 }
 
-/// The row of a key, decoded.
-///
-/// # Errors
-/// See [`RowsError`].
+/// Reads and decodes a row.
 pub fn read<R: Row>(rows: &dyn Rows, key: &[u8]) -> Result<Option<R>, RowsError> {
     if R::IS_OFTEN
         && let Some(row) = rows.often(key).and_then(R::of_often)
@@ -157,10 +146,7 @@ pub fn read<R: Row>(rows: &dyn Rows, key: &[u8]) -> Result<Option<R>, RowsError>
     Ok(row)
 }
 
-/// The first row of `range` in `order`.
-///
-/// # Errors
-/// See [`RowsError`].
+/// Returns the first row of `range` in `order`.
 pub fn first(rows: &dyn Rows, range: &Range<Key>, order: Order) -> Result<Option<(Key, Vec<u8>)>, RowsError> {
     let mut found = None;
     rows.walk(range, order, &mut |key, value| {
@@ -170,10 +156,7 @@ pub fn first(rows: &dyn Rows, range: &Range<Key>, order: Order) -> Result<Option
     Ok(found)
 }
 
-/// At most `max` keys of `range` in `order`.
-///
-/// # Errors
-/// See [`RowsError`].
+/// Returns up to `max` keys of `range` in `order`.
 pub fn keys_of(rows: &dyn Rows, range: &Range<Key>, order: Order, max: usize) -> Result<Vec<Key>, RowsError> {
     let mut keys = Vec::new();
     if max > 0 {
@@ -185,7 +168,7 @@ pub fn keys_of(rows: &dyn Rows, range: &Range<Key>, order: Order, max: usize) ->
     Ok(keys)
 }
 
-/// Rows in memory: the base of tests, and the shape of every other one.
+/// In-memory rows: the engine of most tests, and the model for all other engines.
 pub type MemoryRows = BTreeMap<Key, Vec<u8>>;
 
 impl Rows for MemoryRows {
@@ -205,7 +188,7 @@ impl Rows for MemoryRows {
     }
 }
 
-/// Where a walk stands: the keys that are still before it.
+/// The position of a scan, as the range of keys still to visit.
 pub(super) struct Position {
     left: (Bound<Key>, Bound<Key>),
     order: Order,
@@ -222,7 +205,8 @@ impl Position {
         else {
             return false;
         };
-        // A BTreeMap panics on a range that begins after its end or excludes both of the same key.
+        // A `BTreeMap` panics on a range that starts after its end, or that excludes the same key at both
+        // ends.
         from > to || (from == to && !matches!(self.left, (Bound::Included(_), Bound::Included(_))))
     }
 
@@ -237,7 +221,7 @@ impl Position {
         }
     }
 
-    /// Moves past `key` as `step` says; `false` when the walk is over.
+    /// Advances past `key` according to `step`. Returns `false` if the scan has ended.
     pub(super) fn step(&mut self, key: &[u8], step: Walk) -> bool {
         let next = match step {
             Walk::On => Bound::Excluded(key.to_vec()),

@@ -1,4 +1,5 @@
-//! Changes of what is said of directories. It goes with a directory to its new name, and ends with it.
+//! Updates to per-directory policies (`Said`). A policy follows its directory through renames, and is deleted
+//! with it.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -10,14 +11,14 @@ use super::path::EntryPath;
 use crate::schema::said::Said;
 use crate::schema::values::TokenRow;
 
-/// The directory of which something is to be said. It has to be there.
+/// Validates the directory for which a policy is set. It must exist.
 pub(super) fn directory<'p>(
     context: &Context<'_, '_>,
     who: &TokenRow,
     (tenant, path): (TenantId, &'p str),
 ) -> Applied<&'p str> {
     let path = EntryPath::directory(path)?.as_str();
-    // The batch looks through the lens of the caller's own tree already.
+    // The batch already applies the pending-rename overlay of the caller's own tree.
     let there = match tenant == who.tenant {
         true => entry_at(context.batch, tenant, path)?,
         false => entry_at(&Tree::of(context.batch, tenant)?, tenant, path)?,
@@ -28,7 +29,7 @@ pub(super) fn directory<'p>(
     }
 }
 
-/// Says something of a directory; `None`: nothing any more. `max`: of so many something may be said in one tree.
+/// Sets a directory's policy, or removes it for `None`. `max` is the limit on policies per tree.
 pub(super) fn say<T>(
     all: &mut Vec<Said<T>>,
     (path, how): (&str, Option<T>),
@@ -47,7 +48,7 @@ pub(super) fn say<T>(
     Ok(())
 }
 
-/// What is said of a directory, and of those below it, goes with it. Says whether that is anything.
+/// Moves the policies of a renamed directory and its descendants. Returns whether there were any.
 pub(super) fn renamed<T>(all: &mut [Said<T>], (from, to): (&str, &str)) -> bool {
     let mut is_any = false;
     for said in all.iter_mut() {
@@ -60,7 +61,7 @@ pub(super) fn renamed<T>(all: &mut [Said<T>], (from, to): (&str, &str)) -> bool 
     is_any
 }
 
-/// Directories of these paths are gone. Says whether something was said of them.
+/// Removes the policies of deleted directories. Returns whether there were any.
 pub(super) fn removed<T>(all: &mut Vec<Said<T>>, gone: &[Vec<u8>]) -> bool {
     let before = all.len();
     all.retain(|said| gone.iter().all(|gone| gone != said.path.as_bytes()));

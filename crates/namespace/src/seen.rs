@@ -1,4 +1,5 @@
-//! Rows that one question looks up more than once: whether somebody may see a file asks for the same entries as what he wants of it.
+//! A per-query cache of entry rows. The permission check for a file reads the same entries as the query
+//! itself.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -8,14 +9,14 @@ use super::rows::{Order, Rows, RowsError, Visit};
 use crate::schema::keys::{Family, Key};
 use crate::schema::often::Often;
 
-/// Rows of which the entries that were looked up are remembered: a few.
+/// A view of the rows that caches the few entries looked up through it.
 pub(super) struct Seen<'r> {
     rows: &'r dyn Rows,
     entries: RefCell<Vec<(Key, Option<Vec<u8>>)>>,
 }
 
 impl<'r> Seen<'r> {
-    /// Those of one moment.
+    /// Wraps one snapshot.
     pub fn of(rows: &'r dyn Rows) -> Self {
         Self { rows, entries: RefCell::default() }
     }
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
     use crate::rows::MemoryRows;
 
-    /// Counts how often a row is looked up.
+    /// Counts lookups.
     struct Counted {
         rows: MemoryRows,
         looks: Cell<u32>,

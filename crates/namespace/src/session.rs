@@ -1,8 +1,9 @@
-//! Commands that act once: sessions, the answers that are kept, `Idempotency-Key`s.
+//! At-most-once execution of commands: sessions, stored replies and `Idempotency-Key`s.
 //!
-//! What took effect is recorded. A command that was refused did nothing of what it was to do, so its sequence may be used again
-//! (a `Begin` that found no copy is followed by a commit of the same sequence), and it still takes effect at most once. But where contents had been
-//! stored for it the refusal is recorded, too: they may go then, as it is never taken any more.
+//! The reply of every applied command is stored. A refused command had no effect, so its sequence number may
+//! be reused and still applies at most once. For example, a `Begin` that found no copy is followed by a
+//! commit with the same number. If copies were stored for a refused command, its refusal is recorded too. The
+//! command can then never succeed, so the copies can be collected.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
@@ -15,24 +16,24 @@ use crate::limits::{SESSION_IDLE_MIN, SESSION_TTL, SESSIONS_MAX, SESSIONS_PER_GR
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Answer, IdempotencyRow, Mark, Row, SessionRow, TokenRow};
 
-/// Whether a command is to be applied.
+/// The result of checking a command for duplicates.
 pub(super) enum Admission {
-    /// It took effect before; this was the answer.
+    /// The command was already applied, with this reply.
     Answered(Answer),
-    /// Another command did it, under the same `Idempotency-Key`.
+    /// Another command with the same `Idempotency-Key` was applied, with this reply.
     Asked(Answer),
-    /// It is new.
+    /// The command is new.
     New(Admitted),
 }
 
-/// What [`record`] needs of [`admit`].
+/// The state that [`admit`] passes to [`record`].
 pub(super) struct Admitted {
     session: SessionRow,
-    /// A row under the same `Idempotency-Key` whose time is over but which was not yet swept.
+    /// An expired row for the same `Idempotency-Key` that has not been removed yet.
     stale: Option<IdempotencyRow>,
 }
 
-/// Opens sessions. Those that are open already stay as they are.
+/// Opens sessions. Those that are already open are left unchanged.
 pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> Applied<SessionsOpened> {
     if sessions.is_empty() || sessions.len() > SESSIONS_PER_GRANT_MAX as usize {
         return refuse(
@@ -57,9 +58,9 @@ pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> App
     Ok(SessionsOpened { expires_ms, log_ms: context.log_ms })
 }
 
-/// Makes sure that one more session may be opened. At the limit the one that was not used for longest is over: whoever
-/// opened it went away without a word, else it would have been used. Its rows are swept like those of any that is over.
-/// Those that are being `granted` take no place from each other.
+/// Ensures that one more session can be opened. At the limit, evicts the least recently used idle session,
+/// whose gateway has presumably gone away. Its rows are removed like those of any expired session. Sessions
+/// in `granted` do not evict each other.
 fn make_room(context: &mut Context<'_, '_>, granted: &[SessionId]) -> Applied<()> {
     let counters = context.counters()?;
     if counters.sessions < SESSIONS_MAX {
@@ -100,7 +101,7 @@ fn make_room(context: &mut Context<'_, '_>, granted: &[SessionId]) -> Applied<()
     }
 }
 
-/// Lets a session be over now.
+/// Expires a session immediately.
 fn end(context: &mut Context<'_, '_>, id: SessionId) -> Result<(), RowsError> {
     let key = keys::session(id);
     if let Some(mut row) = context.read::<SessionRow>(&key)? {
@@ -113,7 +114,7 @@ fn end(context: &mut Context<'_, '_>, id: SessionId) -> Result<(), RowsError> {
     Ok(())
 }
 
-/// Decides whether a command is new, was answered before, or can't be told any more.
+/// Determines whether a command is new, a duplicate, or too old to decide.
 pub(super) fn admit(
     context: &Context<'_, '_>,
     command: &ClientCommand,
@@ -139,7 +140,7 @@ pub(super) fn admit(
     Ok(Admission::New(Admitted { session, stale }))
 }
 
-/// The answer that was given under a sequence.
+/// Returns the stored reply for a sequence number.
 fn answered(rows: &dyn Rows, session: &SessionRow, id: SessionId, sequence: u64) -> Applied<Option<Answer>> {
     if sequence == 0 {
         return refuse(ErrorCode::InvalidArgument, "sequences begin at 1");
@@ -156,8 +157,8 @@ fn answered(rows: &dyn Rows, session: &SessionRow, id: SessionId, sequence: u64)
     Ok(read(rows, &keys::answer(id, sequence))?)
 }
 
-/// The answer to a put that took effect under a sequence. A session that is not known is none of this one's business: the
-/// commit is refused.
+/// Returns the stored reply if a put was already applied under this sequence number. An unknown session is
+/// not an error here, since the commit will be refused.
 pub(super) fn put_before(rows: &dyn Rows, id: SessionId, sequence: u64) -> Applied<Option<Answer>> {
     let Some(session) = read::<SessionRow>(rows, &keys::session(id))? else { return Ok(None) };
     match answered(rows, &session, id, sequence)? {
@@ -184,20 +185,20 @@ fn refused_before<T>(code: ErrorCode) -> Applied<T> {
     refuse(code, "the same was refused before, and stays so")
 }
 
-/// What is known of an `Idempotency-Key`.
+/// The state of an `Idempotency-Key`.
 pub(super) enum Asked {
-    /// Nothing.
+    /// The key is unknown.
     Never,
-    /// Only what may be forgotten.
+    /// Only an expired row exists.
     Stale(IdempotencyRow),
-    /// The same request took effect.
+    /// The same request was already applied.
     Answered(Answer),
 }
 
-/// Looks an `Idempotency-Key` up.
+/// Looks up an `Idempotency-Key`.
 ///
 /// # Errors
-/// `idempotency_conflict` where another request came with it.
+/// `idempotency_conflict` if the key was used with a different request.
 pub(super) fn asked_before(
     rows: &dyn Rows,
     who: &TokenRow,
@@ -221,7 +222,7 @@ pub(super) fn asked_before(
     }
 }
 
-/// Whether some request was answered under an `Idempotency-Key`.
+/// Whether any request has a stored reply under this `Idempotency-Key`.
 pub(super) fn is_answered(
     rows: &dyn Rows,
     who: &TokenRow,
@@ -232,7 +233,7 @@ pub(super) fn is_answered(
     Ok(row.is_some_and(|row| row.expires_ms > log_ms))
 }
 
-/// Keeps the answer to a command that takes effect.
+/// Stores the reply of an applied command.
 pub(super) fn record(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
@@ -241,8 +242,8 @@ pub(super) fn record(
     answer: Answer,
 ) -> Result<(), RowsError> {
     keep_answer(context, command, &mut admitted.session, &answer)?;
-    // Also of a recursive delete that is not through yet: whoever goes on with it does so under another key. Run again, a step would
-    // remove what was stored under the name since.
+    // This includes a step of an unfinished recursive delete, since the next step uses another key. Repeating
+    // a step would remove whatever was stored under the path since.
     if let Some(wanted) = command.action.idempotency() {
         if let Some(stale) = admitted.stale {
             context.batch.remove(keys::idempotency_expiry(stale.expires_ms, who.principal, &wanted.key));
@@ -255,7 +256,7 @@ pub(super) fn record(
     Ok(())
 }
 
-/// Has a command give this answer whenever it comes again.
+/// Stores the reply that every retry of the command receives.
 pub(super) fn keep_answer(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
@@ -274,7 +275,7 @@ pub(super) fn keep_answer(
     Ok(())
 }
 
-/// Removes the answers that leave the window as `highest` rises.
+/// Removes the replies that fall out of the window as `highest` rises.
 fn forget_below(
     context: &mut Context<'_, '_>,
     session: SessionId,
@@ -286,7 +287,7 @@ fn forget_below(
     if last < first {
         return Ok(());
     }
-    // The usual step is 1: removing blindly is cheaper than looking what is there.
+    // The step is usually 1, and blind removal is cheaper than a scan.
     if last - first < 64 {
         for sequence in first..=last {
             context.batch.remove(keys::answer(session, sequence));

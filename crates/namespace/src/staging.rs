@@ -1,8 +1,10 @@
-//! Small contents whose bytes come with the commands that put them, and stand in the metadata until they are packed into volumes.
+//! Staging of small contents. Their bytes travel in the put command and stay in the metadata until they are
+//! packed into volumes.
 //!
-//! A staged copy is its tenant's, and of those who import what it holds: only what is in volumes is merged. When the last lets go of it, it goes at
-//! once, with its bytes: no needle has to be deleted first. A needle that was stored for a copy which needs none any more is recorded as a copy that
-//! nobody points to, and is collected like any.
+//! A staged copy is used only by its tenant and by importers, since only copies in volumes are merged. When
+//! its last reference is dropped, it is removed immediately with its bytes, as there is no needle to delete.
+//! A needle that was packed for a copy that no longer needs it is recorded as an unreferenced copy and
+//! collected normally.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, TenantId};
@@ -21,31 +23,30 @@ use super::{encryption, quota};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Answer, CopyRow, Row, StagedRow, StagingRow, TokenRow};
 
-/// Makes a file of one chunk appear whose bytes come with it, or replaces it.
+/// Creates or replaces a single-chunk file whose bytes are included in the command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStaged {
-    /// What is put. Its content is a chunk without a copy.
+    /// The put. Its content must be a chunk without a new copy.
     pub file: PutFile,
-    /// The id of the copy, where one is needed.
+    /// The id for the staged copy, if one is needed.
     pub copy: CopyId,
-    /// How the data are coded.
+    /// The encoding of `data`.
     pub codec: Codec,
-    /// What its needle will hold.
+    /// The bytes that the copy's needle will hold.
     pub data: StagedData,
-    /// With more bytes than these staged, the data are dropped: the command goes on as if they had not come.
+    /// If staging `data` would exceed this total, the command proceeds as if it had no data.
     pub staged_bytes_max: u64,
 }
 
-/// A needle that was stored for a staged copy.
+/// A needle that the packer stored for a staged copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packed {
-    /// Of which content.
     pub hash: ContentHash,
-    /// The number under which the copy is staged.
+    /// The copy's staging number.
     pub number: u64,
-    /// The copy as it is to be.
+    /// The copy with its new location.
     pub copy: Copy,
-    /// The id under which the needle is recorded where the copy needs it no more. Random.
+    /// A random id under which the needle is recorded for collection if the copy no longer needs it.
     pub spare: CopyId,
 }
 
@@ -53,18 +54,18 @@ fn location(number: u64) -> Location {
     Location::Staged { group: 0, number }
 }
 
-/// Whose tree a caller may change: asked before what costs much.
+/// Returns the tree that the caller may write to. A cheap check that precedes expensive work.
 ///
 /// # Errors
-/// `unauthenticated`, `forbidden`; `not_found` where a tree is named that is not the caller's.
+/// `unauthenticated`, `forbidden`; `not_found` if the caller has no write access to the named tree.
 pub fn may_put(rows: &dyn Rows, caller: Caller) -> Applied<TenantId> {
     let who = enter_for(rows, caller, Need::Part(Relation::EDITOR))?;
     may_write(&who)?;
     Ok(who.tenant)
 }
 
-/// Whether token and quota surely allow a put that adds so many bytes, files and directories at most. The usual put is let into the log by
-/// this alone: it reads two rows, which the command reads too.
+/// Whether the token and quota certainly allow a put that adds at most `adds` bytes and objects. This check
+/// alone admits a typical put to the log. It reads two rows, which the command reads too.
 ///
 /// # Errors
 /// As [`may_put`].
@@ -73,7 +74,7 @@ pub fn is_surely_allowed(rows: &dyn Rows, caller: Caller, adds: (u64, u64)) -> A
 }
 
 impl PutStaged {
-    /// The most bytes, files and directories that it adds.
+    /// An upper bound on the bytes and objects that the put adds.
     pub fn adds(&self) -> (u64, u64) {
         let bytes = match &self.file.content {
             NewContent::Chunk(wanted) => u64::from(wanted.chunk.size),
@@ -83,7 +84,7 @@ impl PutStaged {
     }
 }
 
-/// Applies a put that brings its bytes. They are kept only where they are needed, and there is room.
+/// Applies a put with inline bytes. They are staged only if they are needed and fit the staging limit.
 pub(super) fn put_staged(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -94,7 +95,7 @@ pub(super) fn put_staged(
     };
     let (path, known) = (Some(wanted.file.path.as_str()), Some((&chunk.hash, chunk.size)));
     let (is_there, seal) = encryption::query::coming(context.batch, who.tenant, path, known)?;
-    // What came in the clear where it must not stays out, and comes again as it is to be.
+    // Data with insufficient encryption is not staged. The gateway resends it encrypted.
     let is_fit = seal.is_none_or(|seal| wanted.codec.encryption() >= seal.encryption);
     let new_copy = if is_there || !is_fit { None } else { stage(context, &chunk.hash, wanted)? };
     put_file(context, who, &wanted.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
@@ -119,7 +120,7 @@ fn stage(
     Ok(Some(Copy { id, location: location(number), codec, stored_bytes, state: CopyState::Live }))
 }
 
-/// Removes the data of a copy.
+/// Removes a copy's staged data.
 fn unstage(context: &mut Context<'_, '_>, number: u64, stored_bytes: u32) -> Result<(), RowsError> {
     let mut staging = staged_sums(context.batch)?;
     staging.contents = staging.contents.saturating_sub(1);
@@ -129,7 +130,7 @@ fn unstage(context: &mut Context<'_, '_>, number: u64, stored_bytes: u32) -> Res
     Ok(())
 }
 
-/// Forgets a copy that nobody points to any more, if it is staged. Says whether it was.
+/// Removes an unreferenced copy if it is staged. Returns whether it was.
 pub(super) fn forget(
     context: &mut Context<'_, '_>,
     hash: &ContentHash,
@@ -146,7 +147,7 @@ pub(super) fn forget(
     Ok(true)
 }
 
-/// Has copies be where needles were stored for them. Changes only what is still staged.
+/// Points staged copies at their new needles. Copies that are no longer staged are left unchanged.
 pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<Reply, RowsError> {
     let mut done = 0;
     for Packed { hash, number, copy, spare } in packed {
@@ -158,27 +159,24 @@ pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<R
                 unstage(context, *number, copy.stored_bytes)?;
                 done += 1;
             }
-            // The command came before.
+            // The command is a retry.
             Some(row) if row.copy.location == copy.location => {}
-            // Another needle was first, or the tenant has let go of the content.
+            // The copy was packed into another needle first, or the tenant has dropped the content.
             _ => record_spare(context, hash, &Copy { id: *spare, ..*copy })?,
         }
     }
     Ok(Reply::Swept { done, more: false })
 }
 
-/// How much is staged.
-///
-/// # Errors
-/// When it can't be read.
+/// Returns the totals of the staged contents.
 pub fn staged_sums(rows: &dyn Rows) -> Result<StagingRow, RowsError> {
     Ok(read(rows, &keys::staging())?.unwrap_or_default())
 }
 
-/// The data of a copy, where it is staged.
+/// Returns a copy's data, if it is staged.
 ///
 /// # Errors
-/// When they can't be read, or are not there.
+/// Fails if the data is unreadable or missing.
 pub fn staged_data(rows: &dyn Rows, copy: &Copy) -> Result<Option<StagedData>, RowsError> {
     let Location::Staged { number, .. } = copy.location else { return Ok(None) };
     match read::<StagedRow>(rows, &keys::staged(number))? {
@@ -187,10 +185,8 @@ pub fn staged_data(rows: &dyn Rows, copy: &Copy) -> Result<Option<StagedData>, R
     }
 }
 
-/// Staged copies from number `from` on, the oldest first: at most `contents`, and no more once they have `bytes`.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns staged copies from number `from` onwards, oldest first. Stops at `contents` copies, or once they
+/// total `bytes`.
 pub fn oldest(
     rows: &dyn Rows,
     from: u64,

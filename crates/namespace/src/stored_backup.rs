@@ -1,7 +1,8 @@
-//! Backups that stand in volumes. Their needles are recorded as copies that no tenant has: so nobody takes them for strays, and when a
-//! backup is not kept any more they are condemned, and deleted like any others.
+//! Backups stored in volumes. Their needles are recorded as copies that no tenant holds, so they are not
+//! mistaken for orphans. When a backup is no longer retained, its parts are marked for deletion and collected
+//! like any other copy.
 //!
-//! They are not pinned by other backups, as what tenants had is: nothing but a restore ever reads them.
+//! Other backups do not pin these parts, because only a restore ever reads them.
 
 use std::ops::Range;
 
@@ -17,8 +18,8 @@ use crate::limits::SESSION_TTL;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{BackupRow, CollectedRow, CondemnedRow, CopyRow, Row};
 
-/// Records where a part of a backup stands. `done: 0`: the backup is not kept, or was begun so long ago that what was stored for it
-/// may have been deleted as a stray.
+/// Records the location of a backup part. Replies `done: 0` if the backup is not retained, or began so long
+/// ago that the needle may have been deleted as an orphan.
 pub(super) fn store(
     context: &mut Context<'_, '_>,
     id: BackupId,
@@ -43,18 +44,12 @@ pub(super) fn store(
     Ok(Reply::Swept { done: 1, more: false })
 }
 
-/// Whether all of a backup stands in volumes: its first part is stored last.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether a backup is completely stored in volumes. Part 0 is stored last.
 pub fn is_in_volumes(rows: &dyn Rows, id: BackupId) -> Result<bool, RowsError> {
     Ok(first(rows, &keys::copies(&BackupPart::new(id, 0).hash()), Order::Forward)?.is_some())
 }
 
-/// Whether a copy is a part of a backup that is kept.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether a copy is a backup part that is not marked for deletion.
 pub fn is_part_of_kept(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
     if BackupPart::of_hash(hash).is_none() {
         return Ok(false);
@@ -63,7 +58,7 @@ pub fn is_part_of_kept(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Res
         .is_some_and(|row| row.copy.state != CopyState::Condemned))
 }
 
-/// Condemns parts of backups that are not kept any more, at most `left`, which it counts down.
+/// Marks up to `left` parts of expired or released backups for deletion, and decrements `left`.
 pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
     let mut rest = keys::backup_parts(None);
     if first(context.batch, &rest, Order::Forward)?.is_none() {
@@ -74,7 +69,7 @@ pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<
     while *left > 0 {
         let Some((key, _)) = first(context.batch, &rest, Order::Forward)? else { return Ok(()) };
         let Some(part) = BackupPart::of_hash(&hash_in(&key)?) else {
-            // A content, whose name begins so by chance.
+            // An ordinary content whose hash happens to have the same prefix.
             rest.start = keys::copies(&hash_in(&key)?).end;
             continue;
         };
@@ -90,7 +85,8 @@ fn hash_in(key: &[u8]) -> Result<ContentHash, RowsError> {
     keys::copy_in(key).map(|(hash, _)| hash).ok_or_else(|| RowsError::cut_short(Family::Copy))
 }
 
-/// The parts among the copies of `range`, in `order`, until `visit` has enough. What is called like a part by chance is none.
+/// Visits the backup parts among the copies in `range`. Skips ordinary contents whose hash happens to have
+/// the same prefix.
 fn each_part(
     rows: &dyn Rows,
     range: &Range<Key>,
@@ -103,8 +99,8 @@ fn each_part(
     })
 }
 
-/// The first part of a backup, before `last`, that is not condemned with all its copies. They are condemned in their order, so what is
-/// before it need not be looked at: of a large backup that is much.
+/// Finds the first part, up to `last`, that still has an unmarked copy. Parts are marked in order, so a
+/// binary search avoids rescanning the marked parts of a large backup.
 fn first_left(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsError> {
     let (mut from, mut to) = (0, last.number);
     while from < to {
@@ -120,10 +116,11 @@ fn first_left(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsError
     Ok(BackupPart { number: from, ..last })
 }
 
-/// Condemns the parts of the backup that `part` is of, in their order.
+/// Marks the parts of the backup that `part` belongs to for deletion, in order.
 fn condemn(context: &mut Context<'_, '_>, part: BackupPart, left: &mut usize) -> Result<(), RowsError> {
     let mut parts = keys::backup_parts(Some(part));
-    // None comes any more. So where the last one is condemned all are, and only wait for their volumes.
+    // No further parts can arrive. If the last one is marked, all are, and they only await deletion from
+    // their volumes.
     let mut last = None;
     each_part(context.batch, &parts, Order::Reverse, &mut |key, row| {
         let is_left = row.copy.state != CopyState::Condemned;

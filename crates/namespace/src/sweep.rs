@@ -1,5 +1,5 @@
-//! What the background does, a bounded piece at a time: drop references of manifests that nothing counts on, forget
-//! what is over. Each piece leaves rows from which the next goes on, so a crash between two costs nothing.
+//! Background cleanup in bounded batches: draining the references of unused manifests, and removing expired
+//! rows. Each batch continues from the rows that remain, so a crash between batches is harmless.
 
 use hay_common::ids::{ManifestId, SessionId, TenantId};
 
@@ -26,9 +26,9 @@ pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
         let (tenant, id) =
             keys::timed_manifest(&key).ok_or_else(|| RowsError::cut_short(Family::DrainQueue))?;
         let Dropped { parts, has_leaves, is_empty } = drain_one(context, tenant, id, DRAIN_BATCH_MAX - done)?;
-        // An empty manifest counts too, so that the command is bounded.
+        // An empty manifest counts as one, so that the command is bounded.
         done += parts.max(1);
-        // No other file may have had them, and their turn comes now.
+        // Releasing a shared leaf may have queued it for draining.
         more |= has_leaves;
         if is_empty {
             context.batch.remove(key);
@@ -41,12 +41,12 @@ pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     Ok(Reply::Swept { done: done as u64, more })
 }
 
-/// What went of a manifest.
+/// The result of draining part of one manifest.
 struct Dropped {
-    /// References to chunks and leaves.
+    /// Number of chunk and leaf references dropped.
     parts: usize,
     has_leaves: bool,
-    /// Whether none is left.
+    /// Whether no references remain.
     is_empty: bool,
 }
 
@@ -89,7 +89,7 @@ fn drain_one(
     Ok(dropped)
 }
 
-/// Forgets sessions, answers and unpublished manifests whose time is over.
+/// Removes a batch of expired backups, sessions, stored replies, unpublished manifests, uploads and grants.
 pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     let mut left = EXPIRE_BATCH_MAX;
     backup::expire(context)?;
@@ -141,7 +141,7 @@ fn expire_sessions(context: &mut Context<'_, '_>, left: &mut usize) -> Result<()
         for answer in answers {
             context.batch.remove(answer);
         }
-        // The session goes last: while it is there, its answers are found again.
+        // Remove the session last, so that the next command still finds any remaining replies.
         if *left == 0 {
             return Ok(());
         }

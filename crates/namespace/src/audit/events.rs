@@ -1,4 +1,4 @@
-//! What is told of what was done, and of what was refused. Neither tokens nor their hashes are ever in it.
+//! Builds the audit events for completed and denied actions. Events never contain tokens or token hashes.
 
 use hay_common::audit::{Action, CLUSTER, Chain, Denied, Event, Outcome, Stream};
 use hay_common::date::rfc3339;
@@ -21,7 +21,7 @@ use crate::staging::PutStaged;
 use crate::tenants::NewKey;
 use crate::uploads::{CompleteCut, CompleteUpload, Uploading};
 
-/// A deed of nobody who is known, to nothing in particular.
+/// Returns an event for a successful action, with no principal, entry or detail.
 fn deed(action: Action, object: String) -> Event {
     Event {
         principal: None,
@@ -36,7 +36,7 @@ fn deed(action: Action, object: String) -> Event {
     }
 }
 
-/// The event as the deed of somebody, in the chain of the tenant that it was done to.
+/// Attributes the event to `who` and assigns it to the chain of the affected tenant.
 fn done_by(
     context: &Context<'_, '_>,
     who: Option<&TokenRow>,
@@ -48,7 +48,8 @@ fn done_by(
     (Chain { tenant, stream: Stream::Deeds }, Event { principal, request, other, ..event })
 }
 
-/// A change of who there is, by `who`. To be asked for before the change: afterwards some of what it names is gone.
+/// Returns the event for an administrative change made by `who`. Call this before applying the change, which
+/// may delete rows that the event names.
 pub fn of_change(
     context: &Context<'_, '_>,
     who: &TokenRow,
@@ -58,7 +59,8 @@ pub fn of_change(
         let row = context.read::<TenantRow>(&keys::tenant(*tenant))?;
         Ok(row.map(|row| row.name).unwrap_or_default())
     };
-    // What managers of the tenant may do, too, as often as they like.
+    // Set for changes that a tenant's managers can also make, without limit. These go to the permissions
+    // stream.
     let mut is_of_users = false;
     let space: Option<TenantId>;
     let (tenant, event) = match change {
@@ -108,7 +110,7 @@ pub fn of_change(
             let is_apart = context.version >= CLOSED_MOUNTS_SINCE;
             space = match (&wanted.deed, named) {
                 (SpaceDeed::Create(new), _) => Some(new.id),
-                // Whoever removes a closed mount changes nothing in the namespace that has its name now.
+                // Removing a closed mount does not affect the namespace that now has the same name.
                 (SpaceDeed::Leave, Some(id))
                     if is_apart && !context.exists(&spaces::member(id, who.tenant))? =>
                 {
@@ -116,7 +118,7 @@ pub fn of_change(
                 }
                 (_, named) => named,
             };
-            // Without one he changes his own tree, or is refused.
+            // Without a namespace, the caller either changes its own tree or is refused.
             let own = if is_apart { &who.tenant } else { &CLUSTER };
             (space.as_ref().unwrap_or(own), of_space(wanted))
         }
@@ -211,7 +213,8 @@ fn limits(quota: &Quota) -> String {
     if set.is_empty() { "no limits".to_owned() } else { set }
 }
 
-/// Who the command is done for, with the tenant of his own: what is done in another's tree names that one instead.
+/// Returns the caller's token row with the caller's own tenant. For commands in another tenant's tree, the
+/// usual row names that tenant instead.
 fn asking(context: &Context<'_, '_>) -> Result<Option<TokenRow>, RowsError> {
     match context.asked_by {
         Some((by, _)) => context.read(&keys::token(&by)),
@@ -219,13 +222,13 @@ fn asking(context: &Context<'_, '_>) -> Result<Option<TokenRow>, RowsError> {
     }
 }
 
-/// The tenant of who asks, where that is not the one in whose tree it is done: an administrator's.
+/// Returns the caller's tenant if it differs from `tree`, as it does for an administrator.
 pub fn asked_from(context: &Context<'_, '_>, tree: TenantId) -> Result<Option<TenantId>, RowsError> {
     let by = if context.version < GUESTS_SINCE { None } else { asking(context)? };
     Ok(by.map(|by| by.tenant).filter(|own| *own != tree))
 }
 
-/// That a backup was begun or released.
+/// Returns the event for beginning or releasing a backup.
 pub fn of_backup(
     context: &Context<'_, '_>,
     action: Action,
@@ -234,7 +237,7 @@ pub fn of_backup(
     Ok(done_by(context, asking(context)?.as_ref(), (CLUSTER, deed(action, id.to_string()))))
 }
 
-/// That others may do something in the tree of `tenant`, or no longer.
+/// Returns the event for granting or revoking a permission in the tree of `tenant`.
 pub fn of_permit(
     context: &Context<'_, '_>,
     (tenant, entry): (TenantId, EntryId),
@@ -256,7 +259,8 @@ pub fn of_permit(
     Ok(of_permissions(done_by(context, asking(context)?.as_ref(), (tenant, event))))
 }
 
-/// What was done about something that is shared, in the chain of `tenant`: what it was done to, the entry there, and what else there is to say.
+/// Returns the event for a share operation, in the chain of `tenant`. `object` names the target, `entry` is
+/// its entry, and `detail` is free text.
 pub fn of_share(
     context: &Context<'_, '_>,
     who: &TokenRow,
@@ -268,14 +272,14 @@ pub fn of_share(
     (Chain { stream: Stream::Shares, ..chain }, Event { other: other.or(event.other), ..event })
 }
 
-/// That a filer brought an administrator's token at its start.
+/// Returns the event for an administrator token that a filer registered at startup.
 pub fn new_administrator(row: &TokenRow) -> (Chain, Event) {
     let detail = format!("principal {} administers the cluster: a filer's start brought it", row.principal);
     let event = Event { detail, ..deed(Action::CreateKey, String::new()) };
     (Chain { tenant: row.tenant, stream: Stream::Deeds }, event)
 }
 
-/// Tells a tenant what somebody else does in its tree. Says whether it was somebody else.
+/// Records an action by another tenant in the audit log of `tree`. Returns whether a record was written.
 fn note_guest(
     context: &mut Context<'_, '_>,
     (by, tree): (TokenHash, TenantId),
@@ -287,7 +291,7 @@ fn note_guest(
     let who = context.read::<TokenRow>(&keys::token(&by))?.filter(|who| who.tenant != tree);
     if who.is_some() {
         let (chain, event) = done_by(context, who.as_ref(), (tree, event));
-        // Else whoever may change anything could push out what he has read.
+        // Writes have their own stream, or a caller could evict the records of its reads by writing.
         let is_apart = event.action == Action::Write && context.version >= GUEST_CHANGES_SINCE;
         let stream = if is_apart { Stream::GuestChanges } else { Stream::Guests };
         let chain = Chain { stream, ..chain };
@@ -296,7 +300,7 @@ fn note_guest(
     Ok(who.is_some())
 }
 
-/// That somebody else reads a file of a tenant.
+/// Records a cross-tenant read.
 pub fn note_read(context: &mut Context<'_, '_>, read: &GuestRead) -> Result<Reply, RowsError> {
     let event = Event { entry: Some(read.entry), ..deed(Action::Read, read.path.clone()) };
     let is_told = match context.asked_by {
@@ -306,7 +310,7 @@ pub fn note_read(context: &mut Context<'_, '_>, read: &GuestRead) -> Result<Repl
     Ok(Reply::Swept { done: is_told.into(), more: false })
 }
 
-/// That others read files of a tenant.
+/// Records a batch of cross-tenant reads in one tree.
 pub fn note_reads(
     context: &mut Context<'_, '_>,
     tree: TenantId,
@@ -321,7 +325,7 @@ pub fn note_reads(
     Ok(Reply::Swept { done, more: false })
 }
 
-/// What a command has changed in a tree that it names, by its answer.
+/// Records a cross-tenant change to `tree`, based on the command and its reply.
 pub fn note_change(
     context: &mut Context<'_, '_>,
     tree: TenantId,
@@ -341,11 +345,11 @@ pub fn note_change(
         Wanted::Upload(Uploading::Join(join)) => (&join.file.path, "stored".to_owned()),
         Wanted::Compose(compose) => (&compose.file.path, "stored".to_owned()),
         Wanted::MakeDirectory(make) => (&make.path, "made".to_owned()),
-        // The directory has another name by now.
+        // The directory has been renamed in the meantime.
         Wanted::DeleteRest(..) if matches!(answer, Answer::Deleted { removed: 0, .. }) => return Ok(()),
         Wanted::Delete(delete) | Wanted::DeleteRest(_, delete) => (&delete.path, "removed".to_owned()),
         Wanted::Rename(rename) => (&rename.from, format!("renamed to {}", rename.to)),
-        // Of an upload the file is told, and the others have records of their own.
+        // An upload is recorded only when it becomes a file. The other actions write their own records.
         Wanted::AddReferences(_)
         | Wanted::AbandonManifest { .. }
         | Wanted::Discard(_)
@@ -359,8 +363,8 @@ pub fn note_change(
     note_guest(context, (command.token, tree), event).map(drop)
 }
 
-/// Writes down what was refused, each in the log of the tenant whose token it was, or of the cluster. Where a chain has more than `kept_max` records its
-/// oldest go.
+/// Records denials, each in the log of the token's tenant, or in the cluster's log if the token is unknown. A
+/// chain with more than `kept_max` records drops its oldest.
 pub fn note_denials(
     context: &mut Context<'_, '_>,
     denied: &[Denied<TokenHash>],

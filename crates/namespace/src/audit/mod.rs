@@ -1,7 +1,7 @@
-//! The audit log: records beside what they tell of, written by the same command. So nothing is done that is not told, on any engine and after any
-//! crash (docs/design/access-control.md).
+//! The audit log. The command that performs an action also writes its record, so no action goes unrecorded on
+//! any engine or after any crash (docs/design/access-control.md).
 //!
-//! What is a record and how they are linked: [`hay_common::audit`].
+//! [`hay_common::audit`] defines the records and their hash chains.
 
 use hay_common::audit::{Chain, Event, Sealed, Stream};
 use hay_common::ids::{EntryId, TenantId};
@@ -22,49 +22,46 @@ pub(super) use events::{
     of_permit, of_share,
 };
 
-/// From this version of what commands do on there is an audit log.
+/// First state-machine version with an audit log.
 pub const SINCE: u8 = 2;
-/// From this version on tenants are told what others do in their trees.
+/// First version that records cross-tenant access in the owner's log.
 pub const GUESTS_SINCE: u8 = 3;
-/// From this version on one command tells of many readings.
+/// First version in which one command can record many reads.
 pub const READS_SINCE: u8 = 4;
-/// From this version on what others change stands apart from what they read, and what changes nothing is not told.
+/// First version that records cross-tenant writes in a separate stream from reads, and omits writes that
+/// change nothing.
 pub const GUEST_CHANGES_SINCE: u8 = 5;
-/// From this version on who removes what is left of a shared namespace is told of in the log of his own tenant.
+/// First version that records the removal of a closed mount in the caller's own tenant's log.
 pub const CLOSED_MOUNTS_SINCE: u8 = 5;
 
-/// A file that somebody reads in another tenant's tree.
+/// A read of a file in another tenant's tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestRead {
-    /// Whose it is.
+    /// The tenant that owns the file.
     pub tree: TenantId,
-    /// Where it is.
     pub path: String,
-    /// Which.
     pub entry: EntryId,
 }
 
-/// Somebody else who reads a file of a tenant.
+/// One cross-tenant read in a batch, with its caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadBy {
-    /// Whose token it is done with.
+    /// The reader's token.
     pub by: TokenHash,
-    /// With which request.
+    /// The request id.
     pub request: Option<u64>,
-    /// Where the file is.
     pub path: String,
-    /// Which.
     pub entry: EntryId,
 }
 
-/// Writes what happened at the end of a chain, with whatever else the command does.
+/// Appends an event to a chain, atomically with the command's other writes.
 pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Event)) -> Result<(), RowsError> {
     if context.version < SINCE {
         return Ok(());
     }
     let key = keys::audit_chain(chain);
     let mut row = context.read::<AuditChainRow>(&key)?.unwrap_or_else(|| AuditChainRow::new(chain));
-    // Clocks of several proposers may differ; the order of the records is that of the commits.
+    // Proposers' clocks may differ. Timestamps must not decrease in commit order.
     let ms = context.moment().max(row.last_ms);
     if row.kept() == 0 {
         row.oldest_ms = ms;
@@ -77,7 +74,7 @@ pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Even
     Ok(())
 }
 
-/// The same in a chain that anybody can have grow: of more than `kept_max` records the oldest go.
+/// Like `record`, for a chain that any client can grow. Drops the oldest records beyond `kept_max`.
 pub(super) fn record_some(
     context: &mut Context<'_, '_>,
     (chain, event): (Chain, Event),
@@ -87,13 +84,14 @@ pub(super) fn record_some(
     let row = context.read::<AuditChainRow>(&keys::audit_chain(chain))?;
     let beyond = row.map_or(0, |row| row.kept()).saturating_sub(u64::from(kept_max));
     if beyond > 0 {
-        // One comes at a time: only after the limit was lowered there are more.
+        // Records are added one at a time, so the excess is above one only after the limit was lowered.
         drop_oldest(context, chain, u64::MAX, beyond.min(2) as usize)?;
     }
     Ok(())
 }
 
-/// Forgets where the chains of a deleted tenant end of which no record is kept. The others go with their last.
+/// Removes the heads of a deleted tenant's empty chains. Each other head is removed with its chain's last
+/// record.
 pub(super) fn forget_empty(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
     for stream in Stream::ALL {
         let key = keys::audit_chain(Chain { tenant, stream });
@@ -104,15 +102,12 @@ pub(super) fn forget_empty(context: &mut Context<'_, '_>, tenant: TenantId) -> R
     Ok(())
 }
 
-/// Whether records could be forgotten now.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any records have passed the retention period `kept_ms`.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
     retention::is_due(rows, Family::AuditExpiry, kept_ms)
 }
 
-/// Forgets records that were kept for `kept_ms`, at most `max`.
+/// Removes up to `max` records that are older than `kept_ms`.
 pub(super) fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
     retention::forget(context, (Family::AuditExpiry, kept_ms, max), |context, key, until_ms, max| {
         let chain = keys::chain_in(key).ok_or_else(|| RowsError::cut_short(Family::AuditExpiry))?;
@@ -120,15 +115,16 @@ pub(super) fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> R
     })
 }
 
-/// What is kept of a record. One that can't be read goes in its turn like any other: what is left is then linked to something else, and whoever
-/// verifies it is told so.
+/// Decodes a stored record. A corrupt one expires in order like any other. The remaining chain then links to
+/// the wrong hash, which verification reports.
 fn kept(value: &[u8]) -> AuditRow {
     let unreadable =
         |_| AuditRow { ms: 0, sealed: Sealed { before: [0; 32], hash: [0; 32], record: value.to_vec() } };
     AuditRow::decode(value).unwrap_or_else(unreadable)
 }
 
-/// Drops records of a chain from the oldest on: those of up to `until_ms`, at most `max`. Says how many.
+/// Drops up to `max` of a chain's oldest records with timestamps up to `until_ms`. Returns the number
+/// dropped.
 fn drop_oldest(
     context: &mut Context<'_, '_>,
     chain: Chain,
@@ -160,7 +156,7 @@ fn drop_oldest(
             row.oldest_ms = ms;
             context.batch.put(keys::audit_expiry(ms, chain), &Mark);
         }
-        // Nobody will write there any more.
+        // The tenant is deleted, so the chain will not grow again.
         None if chain.tenant != hay_common::audit::CLUSTER
             && context.read::<TenantRow>(&keys::tenant(chain.tenant))?.is_none() =>
         {

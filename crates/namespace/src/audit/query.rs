@@ -1,4 +1,4 @@
-//! Reading the audit log, page by page.
+//! Paged reads of the audit log.
 
 use hay_common::audit::{Chain, Part, Record};
 use hay_common::error::ErrorCode;
@@ -15,25 +15,26 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{AuditChainRow, AuditRow, Row};
 use crate::spaces::is_owner;
 
-/// A place behind all records of a chain.
+/// The cursor position after all records of a chain.
 const ALL: u64 = u64::MAX;
 
-/// Which records are wanted. Without conditions all come, so that they can be verified.
+/// Selects audit records. Without filters, all records are returned, so that the chains can be verified.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditQuery {
-    /// Of this tenant; `None`: of the caller's own, for an administrator of all and of the cluster.
+    /// The tenant whose log is read. `None` means the caller's own, or for an administrator the logs of all
+    /// tenants and the cluster.
     pub tenant: Option<TenantId>,
-    /// Only what comes after this place: a record of a chain.
+    /// Cursor: start after this record number of this chain.
     pub after: Option<(Chain, u64)>,
-    /// Only what this principal did.
+    /// Only actions of this principal.
     pub principal: Option<PrincipalId>,
-    /// Only from this moment on, in ms since 1970.
+    /// Only records at or after this time, in ms since the Unix epoch.
     pub since_ms: u64,
-    /// Only up to this moment.
+    /// Only records at or before this time.
     pub until_ms: Option<u64>,
-    /// Only what was done to something whose name begins so.
+    /// Only actions on objects whose name has this prefix.
     pub prefix: String,
-    /// At most so many; 0: the default.
+    /// Maximum number of records. 0 selects the default.
     pub limit: usize,
 }
 
@@ -45,26 +46,27 @@ impl AuditQuery {
         if self.principal.is_none() && self.prefix.is_empty() {
             return true;
         }
-        // Whoever looks for somebody has to hear of what can't be read: it may have told of him.
+        // A corrupt record is always returned, because it might have matched the filter.
         let Ok(Record { event, .. }) = Record::decode(&row.sealed.record) else { return true };
         self.principal.is_none_or(|who| event.principal == Some(who))
             && event.object.starts_with(&self.prefix)
     }
 }
 
-/// A page of the log.
+/// A page of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditPage {
-    /// Chain by chain, each with those of its records that are wanted.
+    /// The matching records, grouped by chain.
     pub parts: Vec<Part>,
-    /// Where the next page begins; `None` after the last.
+    /// The cursor for the next page, or `None` on the last page.
     pub next: Option<(Chain, u64)>,
 }
 
-/// A page of the audit log.
+/// Returns a page of the audit log.
 ///
 /// # Errors
-/// `unauthenticated`; `forbidden` to users who do not manage their tenant; `not_found` for the log of another one, to all but administrators.
+/// `unauthenticated`; `forbidden` for users who do not manage their tenant; `not_found` for another tenant's
+/// log, unless the caller is an administrator or owns that shared namespace.
 pub fn audit(rows: &dyn Rows, token: &TokenHash, wanted: &AuditQuery) -> Applied<AuditPage> {
     let who = authenticate(rows, token)?;
     acts_for_tenant(&who)?;
@@ -81,7 +83,7 @@ pub fn audit(rows: &dyn Rows, token: &TokenHash, wanted: &AuditQuery) -> Applied
         if number == ALL {
             start.push(0);
         }
-        // Within what is open to the caller, wherever the place is.
+        // The cursor cannot move the start outside the range that the caller may read.
         chains.start = chains.start.max(start);
     }
     let mut page =
@@ -111,7 +113,7 @@ fn limit_of(wanted: &AuditQuery) -> usize {
 
 type Chains = Vec<(Chain, AuditChainRow)>;
 
-/// At most `max` chains of a range, and whether there are more.
+/// Returns up to `max` chains in a range, and whether more exist.
 fn some_chains(
     rows: &dyn Rows,
     range: std::ops::Range<Key>,
@@ -133,10 +135,7 @@ fn some_chains(
     Ok((chains, more))
 }
 
-/// Where chains end, those after `after`, at most `max`.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the heads of up to `max` chains after `after`.
 pub fn heads(rows: &dyn Rows, after: Option<Chain>, max: usize) -> Result<Chains, RowsError> {
     let mut range = keys::all(Family::AuditChain);
     if let Some(after) = after {
@@ -156,11 +155,11 @@ struct Page<'q> {
 }
 
 impl Page<'_> {
-    /// Adds the records of a chain that still fit.
+    /// Adds as many of a chain's records as fit on the page.
     fn add(&mut self, rows: &dyn Rows, chain: Chain, row: &AuditChainRow) -> Result<(), RowsError> {
         let after = self.wanted.after.filter(|(begun, _)| *begun == chain).map_or(0, |(_, number)| number);
         let from = keys::audit_record(chain, after.max(row.dropped.number).saturating_add(1));
-        // Also what stands behind the end, if somebody put it there.
+        // Include any records past the chain's head, which tampering could have put there.
         let (range, mut at) = (from..keys::audit_record(chain, u64::MAX), after);
         let (mut records, mut is_end) = (Vec::new(), true);
         let taken = self.parts.iter().map(|part| part.records.len()).sum::<usize>();

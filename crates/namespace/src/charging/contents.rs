@@ -1,4 +1,4 @@
-//! Who has a content, by which copies, and who pays for it.
+//! Reports which tenants reference a content, through which copies, and what each pays.
 
 use hay_common::charging::Charging;
 use hay_common::error::ErrorCode;
@@ -17,38 +17,37 @@ use crate::schema::keys::{self, Family};
 use crate::schema::values::{CopyRow, Row};
 use crate::tenants::may_administer;
 
-/// A content, as administrators see it.
+/// An administrator's view of a content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentReport {
-    /// Bytes.
+    /// Size in bytes.
     pub size: u32,
-    /// How tenants are charged.
+    /// The cluster's charging mode.
     pub charging: Charging,
-    /// Who has it.
+    /// The tenants that reference the content.
     pub tenants: Vec<Referring>,
-    /// Where it is. Some copies may be nobody's any more.
+    /// All copies of the content. Some may be unreferenced.
     pub copies: Vec<Copy>,
 }
 
-/// A tenant that has a content.
+/// A tenant that references a content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Referring {
-    /// Which.
     pub tenant: TenantId,
-    /// Its name.
     pub name: Option<String>,
-    /// How many files and chunks of files count on it.
+    /// Number of the tenant's files and chunks that reference the content.
     pub references: u64,
-    /// The copy that it reads.
+    /// The copy that the tenant reads.
     pub copy: CopyId,
-    /// So many bytes it pays for.
+    /// Bytes charged to the tenant.
     pub pays: u64,
 }
 
-/// Who has a content.
+/// Reports the tenants and copies of a content.
 ///
 /// # Errors
-/// `forbidden` to all but administrators; `not_found` where there is no copy of it; `too_large` where very many have it.
+/// `forbidden` unless the caller is an administrator; `not_found` if no tenant has the content; `too_large`
+/// if too many do.
 pub fn content(rows: &dyn Rows, token: &TokenHash, hash: &ContentHash) -> Applied<ContentReport> {
     may_administer(&authenticate(rows, token)?)?;
     let mut copies = Vec::new();
@@ -76,7 +75,7 @@ pub fn content(rows: &dyn Rows, token: &TokenHash, hash: &ContentHash) -> Applie
     Ok(ContentReport { size, charging, tenants, copies })
 }
 
-/// Those who point to one of the copies, each once.
+/// Returns each tenant that references one of `copies`, once.
 fn owners(rows: &dyn Rows, hash: &ContentHash, copies: &[Copy]) -> Applied<Vec<(TenantId, OwnRow)>> {
     let mut tenants = Vec::new();
     for copy in copies {

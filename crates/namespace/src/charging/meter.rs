@@ -1,25 +1,26 @@
-//! The meter in the row of a tenant's usage.
+//! The storage meter in a tenant's usage row.
 
 use crate::limits::USAGE_DAYS_ENDED_MAX;
 use crate::schema::charging::{Day, Meter};
 use crate::schema::values::UsageRow;
 
-/// Milliseconds of a day.
+/// Milliseconds in a day.
 pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// When the day of a moment began, in UTC.
+/// Returns the start of the UTC day that contains `ms`.
 pub fn day_of(ms: u64) -> u64 {
     ms - ms % DAY_MS
 }
 
-/// Counts what a tenant has had since its meter ran last, which is what its row says. `ended` is given the days that have ended since, each with
-/// when it began.
+/// Advances the meter to `now_ms`, assuming that the row's byte count has applied since the last run. Calls
+/// `ended` with the start time and totals of each day that has ended since then.
 pub fn run(usage: &mut UsageRow, now_ms: u64, mut ended: impl FnMut(u64, Day)) {
     let UsageRow { logical_bytes: bytes, files, .. } = *usage;
     let meter = usage.meter.get_or_insert(Meter::since(now_ms));
     let oldest_ms = day_of(now_ms).saturating_sub(USAGE_DAYS_ENDED_MAX * DAY_MS);
     if meter.until_ms < oldest_ms {
-        // The log time has jumped by more than a year. Nobody may have to wait until all its days are written.
+        // Log time has jumped by more than a year. Skip the oldest days, so that no command has to write them
+        // all.
         (meter.until_ms, meter.day) = (oldest_ms, Day::default());
     }
     while day_of(meter.until_ms) < day_of(now_ms) {
@@ -37,7 +38,7 @@ fn count(meter: &mut Meter, bytes: u64, until_ms: u64) {
     meter.until_ms = meter.until_ms.max(until_ms);
 }
 
-/// What a tenant has used of the day on which its meter ran last.
+/// Returns the usage so far on the day of the meter's last run.
 pub fn so_far(usage: &UsageRow) -> Option<(u64, Day)> {
     let meter = usage.meter?;
     Some((day_of(meter.until_ms), Day { bytes: usage.logical_bytes, files: usage.files, ..meter.day }))
@@ -74,7 +75,7 @@ mod tests {
         assert_eq!(sums(&days[0].1), (50 + 3 * (half - 5), 50 + half - 5, 3, 2));
         assert_eq!(sums(&days[1].1), (3 * whole, whole, 3, 2));
         assert_eq!(sums(&so_far(&usage).unwrap().1), (3 * half, half, 3, 2));
-        // The log time does not go back, and a meter neither.
+        // Like log time, a meter never runs backwards.
         assert_eq!(ran(&mut usage, NOON), []);
         assert_eq!(so_far(&usage).unwrap().1.stored, 3 * half);
     }

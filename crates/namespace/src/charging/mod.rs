@@ -1,8 +1,10 @@
-//! What tenants have used, day by day, and who pays for contents that several have (docs/design/quotas-and-usage.md).
+//! Daily usage metering, and charging for contents that several tenants share
+//! (docs/design/quotas-and-usage.md).
 //!
-//! Each tenant has a [`meter`] in the row of its usage. It runs by log time, in whatever command changes that row: so it is exact, however seldom
-//! anybody looks. Who pays for a content that others have, too, is no matter of those commands. Where that counts, the background looks through all
-//! contents now and then ([`reckon`]), and until the next time the meters go by what it has found.
+//! Each tenant's usage row holds a [`meter`]. Every command that changes the row advances the meter in log
+//! time, so it is exact without any sampling. Those commands do not apportion shared contents. If the
+//! charging mode requires that, a background job periodically scans all contents ([`reckon`]). Each scan is a
+//! numbered *round*, and the meters use its result until the next round completes.
 
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, TenantId};
@@ -21,64 +23,61 @@ pub mod reckon;
 pub mod report;
 pub mod shared;
 
-/// From this version of what commands do on tenants have meters.
+/// First state-machine version with usage meters.
 pub const SINCE: u8 = 4;
 
-/// What the background does for those who charge tenants.
+/// Commands of the background metering job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Metering {
-    /// Has the meters of these tenants run, and go by what was reckoned last.
+    /// Advances the meters of these tenants and applies the result of the last charging round.
     Run {
-        /// Which.
         tenants: Vec<TenantId>,
     },
-    /// Notes what some contents cost, which begins, carries on or ends a reckoning.
+    /// Records the charges for some contents, and starts, continues or ends a charging round.
     Reckon(Reckoned),
-    /// Forgets days that were kept for long enough.
+    /// Removes daily usage rows that have passed the retention period.
     Forget {
-        /// How long that is, in ms of log time.
+        /// The retention period, in ms of log time.
         kept_ms: u64,
-        /// So many rows at most.
+        /// Maximum number of rows to remove.
         max: u32,
     },
 }
 
-/// What contents cost, as somebody has found out who looked.
+/// The charges that the background job computed for a range of contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reckoned {
-    /// How they are charged.
+    /// The charging mode used.
     pub by: Charging,
-    /// Where the reckoning was then; `None`: this begins one. Else nothing is changed: another filer led meanwhile, or other things are wanted.
+    /// The expected cursor of the round, or `None` to start a round. If it differs from the stored cursor,
+    /// the command does nothing: another filer has led in between, or the mode has changed.
     pub at: Option<Place>,
-    /// Tenants, and so many bytes more that they pay for.
+    /// The bytes to add to each tenant's charge.
     pub found: Vec<(TenantId, u64)>,
-    /// Where it is then.
+    /// The round's next step.
     pub next: Next,
 }
 
-/// Where a reckoning goes on.
+/// Where a charging round continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Next {
-    /// The same contents cost further tenants something.
+    /// At the same contents, with charges for further tenants.
     Same,
-    /// With this content.
+    /// At this content.
     From(ContentHash),
-    /// Nowhere: those were the last.
+    /// The round is complete.
     End,
-    /// With the first of all, under a new number. Nothing counts that was found before.
+    /// At the first content, under a new round number. Earlier results are discarded.
     Anew,
 }
 
-/// How tenants are charged.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the charging mode and the state of the charging rounds.
 pub fn state(rows: &dyn Rows) -> Result<ChargingRow, RowsError> {
     Ok(read(rows, &charging())?.unwrap_or_default())
 }
 
-/// Has a tenant's meter run, before something of its usage is changed. One that begins pays like the others for what is stored since the last reckoning:
-/// from the next one on.
+/// Advances a tenant's meter. Call this before changing the usage. A new meter adopts the last round, so that
+/// new data is charged from the next round on, as for other tenants.
 pub(super) fn run(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -95,7 +94,7 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Does what the background wants.
+/// Applies a command of the metering job.
 pub(super) fn work(context: &mut Context<'_, '_>, wanted: &Metering) -> Result<Reply, RowsError> {
     match wanted {
         Metering::Run { tenants } => run_all(context, tenants),
@@ -113,7 +112,8 @@ fn run_all(context: &mut Context<'_, '_>, tenants: &[TenantId]) -> Result<Reply,
     Ok(Reply::Swept { done, more: false })
 }
 
-/// Changes a tenant's meter once it has run, and goes by what was reckoned last. A tenant that is gone gets no row again.
+/// Advances a tenant's meter, applies the last round's result, and then calls `change`. Does not recreate the
+/// row of a deleted tenant.
 fn change(
     context: &mut Context<'_, '_>,
     state: &ChargingRow,
@@ -169,13 +169,14 @@ fn take(context: &mut Context<'_, '_>, reckoned: &Reckoned) -> Result<Reply, Row
     Ok(Reply::Swept { done: 1, more: state.at.is_some() })
 }
 
-/// A reckoning with a number that no other had: what was found by one that was given up counts for nothing.
+/// Starts a round with a new number, so that the partial results of an abandoned round are ignored.
 fn begin(state: &mut ChargingRow) -> Place {
     state.begun += 1;
     Place { round: state.begun, from: ContentHash([0; 32]), part: 0 }
 }
 
-/// Says how tenants are charged from now on. But for `full`, that holds when the next reckoning is through, which begins with this.
+/// Sets the charging mode. `full` applies immediately. Other modes apply once the round that this starts has
+/// completed.
 pub(super) fn set(context: &mut Context<'_, '_>, mode: Charging) -> Result<(), RowsError> {
     let mut state = state(context.batch)?;
     state.mode = mode;
@@ -189,10 +190,8 @@ pub(super) fn set(context: &mut Context<'_, '_>, mode: Charging) -> Result<(), R
     Ok(())
 }
 
-/// Tenants whose meters have not run today, or don't go by what was reckoned last: at most `max` after `after`, and after whom to go on.
-///
-/// # Errors
-/// When rows can't be read.
+/// Lists up to `max` tenants after `after` whose meters have not run today or lack the last round's result.
+/// Also returns the cursor for the next page.
 pub fn behind(
     rows: &dyn Rows,
     after: Option<TenantId>,
@@ -218,15 +217,12 @@ pub fn behind(
     Ok((found, next))
 }
 
-/// Days that began up to then are forgotten. `None`: the log has not lived that long.
+/// Days that began up to the returned time have expired. `None` if log time is below the retention period.
 fn due_until(rows: &dyn Rows, kept_ms: u64) -> Result<Option<u64>, RowsError> {
     Ok(log_time(rows)?.checked_sub(kept_ms.saturating_add(meter::DAY_MS)))
 }
 
-/// Whether days could be forgotten now: a look is cheap, a command is a sync.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any daily rows have expired. Checking first avoids a command, which costs a sync.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
     match due_until(rows, kept_ms)? {
         Some(until_ms) => {
@@ -247,7 +243,8 @@ fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply
     Ok(Reply::Swept { done: done as u64, more: done == max })
 }
 
-/// Writes the last day of a tenant of which nothing is left. What it used is told for as long as that of others.
+/// Writes the final day of a tenant whose data is all gone. Its usage records are kept as long as any other
+/// tenant's.
 pub(super) fn end(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
     if let Some(mut usage) = context.read::<UsageRow>(&keys::usage(tenant))? {
         run(context, tenant, &mut usage)?;
@@ -258,7 +255,7 @@ pub(super) fn end(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(),
     Ok(())
 }
 
-/// Counts for both that `tenant` has imported so many bytes from `owner`.
+/// Records, in the meters of both tenants, that `tenant` has imported `bytes` from `owner`.
 pub(super) fn imported(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),

@@ -1,7 +1,7 @@
-//! Who pays for contents that several tenants have, looked up a page of contents at a time.
+//! Apportions the charges for contents that several tenants share, one page of contents at a time.
 //!
-//! Contents are found by their hashes in what each tenant has: until the merger has been there, each tenant has a copy of its own, and that says nothing of the
-//! others. All tenants are looked through side by side, over the same range of hashes.
+//! Contents are matched by hash in each tenant's references. Copies cannot be used for this, because each
+//! tenant has its own until the merge job has run. All tenants are scanned over the same range of hashes.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ use crate::schema::charging::{OwnRow, owned, owned_content};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Counters, Row};
 
-/// A tenant that has a content. In the order in which they came to have it.
+/// A tenant that references a content. Sorts by the time of acquisition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder {
-    /// Since when, in ms.
+    /// When the tenant acquired the content, in ms.
     pub since_ms: u64,
-    /// Who.
     pub tenant: TenantId,
 }
 
-/// What a page of contents costs.
+/// The charges for one page of contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// Tenants, and how many bytes they pay for.
+    /// The bytes charged to each tenant.
     pub found: Vec<(TenantId, u64)>,
-    /// With which content the next page begins; `None` after the last.
+    /// The first hash of the next page, or `None` on the last page.
     pub next: Option<ContentHash>,
 }
 
-/// How many bytes each of those pays for who have a content of `size`: together just that, but for `full`.
+/// Divides the charge for a content of `size` bytes among its holders. The parts add up to `size`, except in
+/// mode `full`.
 pub fn pay(by: Charging, size: u64, holders: &mut [Holder]) -> Vec<(TenantId, u64)> {
     holders.sort_unstable();
     let count = holders.len() as u64;
@@ -40,7 +40,7 @@ pub fn pay(by: Charging, size: u64, holders: &mut [Holder]) -> Vec<(TenantId, u6
             Charging::Full => size,
             Charging::FirstOwner if at == 0 => size,
             Charging::FirstOwner => 0,
-            // What can't be divided those pay who had it first, a byte each.
+            // The earliest holders pay the remainder, one byte each.
             Charging::Split => size / count + u64::from(at < size % count),
         };
         (holder.tenant, bytes)
@@ -48,10 +48,8 @@ pub fn pay(by: Charging, size: u64, holders: &mut [Holder]) -> Vec<(TenantId, u6
     (0..).zip(holders.iter()).map(part).collect()
 }
 
-/// What the contents from `from` on cost by `by`: of a page with some `max` references of tenants to contents.
-///
-/// # Errors
-/// When rows can't be read.
+/// Computes the charges in mode `by` for a page of contents starting at `from`. A page covers up to about
+/// `max` (tenant, content) pairs.
 pub fn page(rows: &dyn Rows, by: Charging, from: &ContentHash, max: usize) -> Result<Page, RowsError> {
     let mut contents = Contents { held: BTreeMap::new(), count: 0, end: likely_end(rows, from, max)? };
     for key in keys_of(rows, &keys::all(Family::Usage), Order::Forward, usize::MAX)? {
@@ -68,12 +66,12 @@ pub fn page(rows: &dyn Rows, by: Charging, from: &ContentHash, max: usize) -> Re
     Ok(Page { found: found.into_iter().collect(), next: contents.end })
 }
 
-/// Contents of a range of hashes, and who has them.
+/// The contents in a range of hashes, with their holders.
 struct Contents {
     held: BTreeMap<ContentHash, (u32, Vec<Holder>)>,
-    /// Holders of all.
+    /// Total number of holders over all contents.
     count: usize,
-    /// The first that is not in the range.
+    /// Exclusive end of the range.
     end: Option<ContentHash>,
 }
 
@@ -102,7 +100,8 @@ impl Contents {
         })
     }
 
-    /// Leaves the later half of the contents to the next page. One content is never divided, however many have it.
+    /// Defers the upper half of the contents to the next page. A single content is never split, however many
+    /// holders it has.
     fn halve(&mut self) {
         let middle = self.held.keys().nth(self.held.len() / 2).copied();
         if let Some(middle) = middle.filter(|_| self.held.len() > 1) {
@@ -113,7 +112,8 @@ impl Contents {
     }
 }
 
-/// Where a page of about half of `max` ends: hashes are spread evenly. Where a page would be larger all the same it is cut while it is read.
+/// Estimates where a page of `max / 2` references ends, assuming uniformly distributed hashes. A page that
+/// turns out too large is shortened during the scan.
 fn likely_end(rows: &dyn Rows, from: &ContentHash, max: usize) -> Result<Option<ContentHash>, RowsError> {
     let all = read::<Counters>(rows, &keys::counters())?.unwrap_or_default().contents_owned;
     let pages = all / (max as u64 / 2).max(1);
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_content_is_paid_to_the_byte() {
         let id = |n: u128| TenantId::from_random(n << 64);
-        // Two came at the same moment.
+        // Two tenants acquired the content at the same time.
         let holders = [(7, 3), (5, 2), (5, 1)].map(|(since_ms, n)| Holder { since_ms, tenant: id(n) });
         for (by, size, expected) in [
             (Charging::Full, 11, [11, 11, 11]),

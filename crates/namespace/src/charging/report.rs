@@ -1,4 +1,4 @@
-//! What a tenant has used over some days, for itself and for who charges it.
+//! Usage reports over a range of days, for the tenant itself and for administrators.
 
 use std::collections::BTreeMap;
 
@@ -18,34 +18,34 @@ use crate::schema::keys;
 use crate::schema::values::{DeletedTenantRow, TenantRow, UsageRow};
 use crate::tenants::may_administer;
 
-/// Which days of which tenant.
+/// The tenant and range of days to report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Period {
-    /// Whose; `None`: the caller's own.
+    /// `None` means the caller's own tenant.
     pub tenant: Option<TenantId>,
-    /// A moment of the first day, in ms.
+    /// Any time within the first day, in ms.
     pub from_ms: u64,
-    /// A moment of the last.
+    /// Any time within the last day, in ms.
     pub to_ms: u64,
 }
 
-/// What a tenant has used.
+/// A tenant's daily usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageReport {
-    /// Which.
     pub tenant: TenantId,
-    /// Its name, as long as something of it is left.
+    /// The tenant's name. `None` once a deleted tenant's data is all gone.
     pub name: Option<String>,
-    /// How tenants are charged now.
+    /// The current charging mode.
     pub charging: Charging,
-    /// Each day of which something is known, with when it began. Today's is of all that was until now.
+    /// The start time and usage of each day that has a record. Today's entry covers the time until now.
     pub days: Vec<(u64, Day)>,
 }
 
-/// What a tenant has used on the days of a period.
+/// Reports a tenant's usage for each day of a period.
 ///
 /// # Errors
-/// `forbidden` to all but administrators, save for the caller's own tenant; `not_found` where nothing is known of the tenant.
+/// `forbidden` for another tenant's usage, unless the caller is an administrator; `not_found` if the tenant
+/// has no records.
 pub fn report(rows: &dyn Rows, token: &TokenHash, wanted: Period) -> Applied<UsageReport> {
     let who = authenticate(rows, token)?;
     let tenant = wanted.tenant.unwrap_or(who.tenant);
@@ -74,7 +74,7 @@ pub fn report(rows: &dyn Rows, token: &TokenHash, wanted: Period) -> Applied<Usa
         return refuse(ErrorCode::NotFound, format!("nothing is known of a tenant {tenant} in these days"));
     }
     if let Some(mut usage) = usage.filter(|usage| usage.meter.is_some()) {
-        // What no command has counted yet.
+        // Add the usage since the last command advanced the meter.
         meter::run(&mut usage, now_ms, |day_ms, day| days.extend([(day_ms, day)]));
         days.extend(meter::so_far(&usage));
     }
@@ -83,7 +83,7 @@ pub fn report(rows: &dyn Rows, token: &TokenHash, wanted: Period) -> Applied<Usa
     Ok(UsageReport { tenant, name, charging, days: days.into_iter().collect() })
 }
 
-/// The name of a tenant of which something is left.
+/// Returns the name of a tenant that exists or is still being deleted.
 pub(super) fn name_of(rows: &dyn Rows, tenant: TenantId) -> Result<Option<String>, RowsError> {
     if let Some(row) = read::<TenantRow>(rows, &keys::tenant(tenant))? {
         return Ok(Some(row.name));
@@ -91,10 +91,10 @@ pub(super) fn name_of(rows: &dyn Rows, tenant: TenantId) -> Result<Option<String
     Ok(read::<DeletedTenantRow>(rows, &keys::deleted_tenant(tenant))?.map(|row| row.name))
 }
 
-/// How tenants are charged, for administrators.
+/// Returns the charging state.
 ///
 /// # Errors
-/// `forbidden` to all others.
+/// `forbidden` unless the caller is an administrator.
 pub fn charging(rows: &dyn Rows, token: &TokenHash) -> Applied<ChargingRow> {
     may_administer(&authenticate(rows, token)?)?;
     Ok(state(rows)?)

@@ -1,7 +1,9 @@
-//! The index of contents that tenants have from each other by shares, on every engine (docs/design/postgresql.md).
+//! The index of contents that tenants have imported from each other. It exists on every engine
+//! (docs/design/quotas-and-usage.md).
 //!
-//! A content that came by an import is noted for both tenants in the commit that brought it, and forgotten for both in the one in which the importer lets
-//! go of it. It stands by the tenant, the side and the hash: so each question is one range of rows. It opens nothing: who may read what is decided elsewhere.
+//! The import's commit writes a row for both tenants, and the commit in which the importer drops the content
+//! removes both. Rows are keyed by tenant, direction and hash, so each query is one range scan. The index
+//! grants no access.
 
 use hay_common::ids::{ContentHash, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -20,7 +22,7 @@ use crate::schema::keys::{Family, own};
 use crate::schema::spaces::{last_id, memberships};
 use crate::schema::values::Row;
 
-/// Notes that a tenant has a content from `owner`, unless it has it from somebody already.
+/// Records that `tenant` imported a content from `owner`, unless an earlier import is already recorded.
 pub(crate) fn note(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),
@@ -36,7 +38,7 @@ pub(crate) fn note(
     context.batch.put(shared_content(owner, Side::To, &chunk.hash, tenant), &row);
 }
 
-/// Forgets it, when the tenant lets go of the content.
+/// Removes both index rows when the importer drops the content.
 pub(crate) fn forget(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),
@@ -46,7 +48,7 @@ pub(crate) fn forget(
     context.batch.remove(shared_content(owner, Side::To, hash, tenant));
 }
 
-/// Forgets some of what others have from a deleted tenant. They keep the contents.
+/// Removes up to `max` rows of a deleted tenant's exports. The importers keep the contents.
 pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
     let gone = keys_of(context.batch, &shared_contents(tenant, Side::To, None), Order::Forward, max)?;
     let done = gone.len();
@@ -54,31 +56,31 @@ pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize)
     Ok(done)
 }
 
-/// Which of them are asked for.
+/// A query of the index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedQuery {
-    /// From which side.
+    /// Whether to list imports or exports.
     pub side: Side,
     /// Only this content.
     pub hash: Option<ContentHash>,
-    /// What comes after this place; empty: from the first on.
+    /// Cursor: start after this position. Empty for the first page.
     pub after: Vec<u8>,
-    /// At most so many.
+    /// Maximum number of results.
     pub limit: usize,
 }
 
-/// A content that the caller's tenant has in common with another one by a share.
+/// A content that the caller's tenant has in common with another tenant through a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedContent {
-    /// Which.
     pub hash: ContentHash,
-    /// The other tenant. Its name is told to nobody.
+    /// The other tenant's id. Its name is never disclosed.
     pub other: TenantId,
-    /// What else is known.
+    /// Size, share type and time of the import.
     pub row: SharedContentRow,
 }
 
-/// Those of a tenant's shared namespaces that have a content: what is in one its members have in common.
+/// Returns the tenant's shared namespaces that hold a content. All members of a namespace have its contents
+/// in common.
 fn in_spaces(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Vec<SharedContent>, RowsError> {
     let mut found = Vec::new();
     for key in keys_of(rows, &memberships(tenant, true), Order::Forward, SPACES_PER_TENANT_MAX)? {
@@ -91,10 +93,10 @@ fn in_spaces(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Ve
     Ok(found)
 }
 
-/// A page of them in the order of their hashes, and where the next one begins.
+/// Returns a page of shared contents in hash order, and the cursor for the next page.
 ///
 /// # Errors
-/// `unauthenticated`; `forbidden` to keys that may only read; `not_found` to guests.
+/// `unauthenticated`; `forbidden` for read-only keys and ordinary users; `not_found` for other tenants.
 pub fn contents(
     rows: &dyn Rows,
     caller: Caller,
@@ -112,7 +114,8 @@ pub fn contents(
     if let (Some(hash), Side::From, true) = (wanted.hash, wanted.side, wanted.after.is_empty()) {
         found = in_spaces(rows, who.tenant, &hash)?;
     }
-    // They have no place from which a next page could go on, so they come with the first one, beyond its limit.
+    // Matches in shared namespaces have no cursor position, so they all go on the first page, in addition to
+    // its limit.
     let spaces = found.len();
     rows.walk(&range, Order::Forward, &mut |key, value| {
         if found.len() - spaces >= limit {

@@ -1,4 +1,5 @@
-//! Whether those who have encrypted contents can still open them, as far as the metadata say: for `hay fsck --cluster`.
+//! Checks, for `hay fsck --cluster`, that the metadata still lets every holder of an encrypted content
+//! decrypt it.
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, DomainKeyId, TenantId};
@@ -9,10 +10,8 @@ use crate::rows::{Order, Rows, RowsError, keys_of, read};
 use crate::schema::encryption::{DomainKeyRow, OpenerRow, borrowed, domain_key, opener, sealed_needle};
 use crate::schema::keys::{self, Family};
 
-/// What is missing with a copy, for people: a secret that it takes, or what says that somebody needs that. `None`: nothing.
-///
-/// # Errors
-/// When rows can't be read.
+/// Describes the encryption metadata that a copy is missing: a secret that it needs, or a row that records
+/// that dependency. Returns `None` if nothing is missing.
 pub fn missing(rows: &dyn Rows, hash: &ContentHash, copy: &Copy) -> Result<Option<String>, RowsError> {
     let Some(seal) = copy.codec.seal() else { return Ok(None) };
     if rows.get(&sealed_needle(seal.needle, copy.id))?.is_none() {
@@ -26,7 +25,7 @@ pub fn missing(rows: &dyn Rows, hash: &ContentHash, copy: &Copy) -> Result<Optio
     let of = row.and_then(|row| row.of);
     for key in keys_of(rows, &keys::holders(copy.id), Order::Forward, CONTENT_TENANTS_MAX)? {
         let tenant = keys::holding_tenant(&key).ok_or_else(|| RowsError::cut_short(Family::Holder))?;
-        // What a deleted tenant had is being dropped, and its secret went first.
+        // A deleted tenant's references are still being dropped, and its secret was removed first.
         let is_there = rows.get(&keys::tenant(tenant))?.is_some();
         if is_there
             && of != Some(tenant)
@@ -44,7 +43,7 @@ fn gone(secret: DomainKeyId) -> String {
     )
 }
 
-/// The same for a tenant that reads what another has sealed.
+/// Like `missing`, for a tenant that reads a copy encrypted with another tenant's secret.
 fn missing_for(
     rows: &dyn Rows,
     tenant: TenantId,

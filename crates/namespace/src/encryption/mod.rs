@@ -1,8 +1,10 @@
-//! Contents that are encrypted at rest (docs/design/encryption.md): which are to be, with what, and what opens them.
+//! Metadata for encryption at rest (docs/design/encryption.md): policies, secrets and wrapped keys.
 //!
-//! The filer sees neither a key nor a byte of theirs. It says what is wanted where, keeps the secrets from which keys follow as master keys wrap them, and
-//! sees to it that no content is kept less secret than somebody who counts on it wants. Where nobody has said anything this costs nothing: a flag in the
-//! tenant's row says that there is something to look at.
+//! The filer never sees an unwrapped key or the plaintext of an encrypted content. It stores the
+//! per-directory policies and the secrets, wrapped by master keys, from which content keys are derived. It
+//! also ensures that no content is stored with weaker encryption than its writer's policy requires. Tenants
+//! without policies pay nothing for this: a flag in the tenant's row shows whether there is anything to look
+//! up.
 
 use hay_common::encryption::{Encryption, Lock, SealWith, WrappedKey};
 use hay_common::error::ErrorCode;
@@ -26,23 +28,23 @@ mod secrets;
 pub use secrets::{KeepKeys, Reopened, Rewrapped};
 pub(super) use secrets::{end, give_back, keep, lend};
 
-/// From this version of what commands do on there is this.
+/// First state-machine version with encryption at rest.
 pub const SINCE: u8 = 4;
 
-/// Says how contents are kept that come to a directory.
+/// Sets the encryption policy for new contents in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetEncryption {
-    /// The tenant or the shared namespace in whose tree it is.
+    /// The tenant or shared namespace that contains the directory.
     pub tenant: TenantId,
-    /// Empty for the root, else with a slash at the end.
+    /// Empty for the root; otherwise ends in a slash.
     pub path: String,
-    /// `None`: as in the directory above.
+    /// `None` inherits the parent directory's policy.
     pub encryption: Option<Encryption>,
-    /// Taken where the tenant, or the cluster, has no secret yet.
+    /// A new secret, used only if the tenant or the cluster has none yet.
     pub key: Option<WrappedKey>,
 }
 
-/// What is said of a tree, if anything ever was.
+/// Returns a tree's encryption row, if it has ever used encryption.
 fn of_tree(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, RowsError> {
     match read::<TenantRow>(rows, &keys::tenant(tenant))? {
         Some(row) if row.is_encrypted => read(rows, &encryption(Some(tenant))),
@@ -50,7 +52,7 @@ fn of_tree(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, R
     }
 }
 
-/// How contents are to be kept that come to a path. Without one: as in the most secret directory.
+/// Returns the encryption mode required at `path`. Without a path, returns the strictest mode in the tree.
 pub(super) fn wanted(rows: &dyn Rows, tenant: TenantId, path: Option<&str>) -> Result<Encryption, RowsError> {
     let Some(row) = of_tree(rows, tenant)? else { return Ok(Encryption::None) };
     let said = match path {
@@ -60,7 +62,8 @@ pub(super) fn wanted(rows: &dyn Rows, tenant: TenantId, path: Option<&str>) -> R
     Ok(said.unwrap_or_default())
 }
 
-/// How a content is to be kept of which the tenant has a copy that is kept so: never less secret than that, for others of its files may count on it.
+/// Returns the mode for a new copy of a content that the tenant already stores in mode `have`. It is never
+/// weaker than `have`, on which other files of the tenant may rely.
 pub(super) fn at_least(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -70,7 +73,8 @@ pub(super) fn at_least(
     if have <= wanted || of_tree(rows, tenant)?.is_none() {
         return Ok(wanted);
     }
-    // What came by an import may be encrypted in a way for which the tenant has no secret. Then the next weaker way has to do, and never less than that.
+    // An imported copy may use a mode for which the tenant has no secret. Fall back to the next weaker mode,
+    // but no further.
     for way in [have, Encryption::Content].into_iter().filter(|way| *way > wanted) {
         if secret_for(rows, tenant, way)?.is_some() {
             return Ok(way);
@@ -79,7 +83,8 @@ pub(super) fn at_least(
     Ok(wanted)
 }
 
-/// Whose secret it takes to keep contents of a tenant so.
+/// Returns the owner of the secret for a mode: `Some(None)` is the cluster, and `None` means that no secret
+/// is needed.
 fn domain(tenant: TenantId, encryption: Encryption) -> Option<Option<TenantId>> {
     match encryption {
         Encryption::None => None,
@@ -88,7 +93,7 @@ fn domain(tenant: TenantId, encryption: Encryption) -> Option<Option<TenantId>> 
     }
 }
 
-/// The secret with which contents of a tenant are encrypted so.
+/// Returns the secret that encrypts the tenant's contents in mode `wanted`.
 fn secret_for(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -109,7 +114,8 @@ fn missing(what: impl std::fmt::Display) -> RowsError {
     RowsError::Contradiction(format!("{what} is encrypted, and there is no secret for it"))
 }
 
-/// What contents of a tenant are to be sealed with that are to be kept so.
+/// Returns the mode and secret with which a gateway must encrypt the tenant's contents, or `None` for
+/// plaintext.
 pub(super) fn seal_with(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -123,7 +129,7 @@ pub(super) fn seal_with(
     Ok(Some(SealWith { encryption, key }))
 }
 
-/// What opens a copy for a tenant that reads it.
+/// Returns the wrapped keys that `tenant` needs to decrypt a copy, or `None` for plaintext.
 pub(super) fn lock(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -136,20 +142,20 @@ pub(super) fn lock(
     if let Some(row) = read::<DomainKeyRow>(rows, &domain_key(seal.key))?.filter(is_own) {
         return Ok(Some(Box::new(Lock { key: row.wrapped(seal.key), content_key: Vec::new() })));
     }
-    // It is another's.
+    // The secret belongs to another tenant.
     let row: OpenerRow = read(rows, &opener(tenant, hash))?.ok_or_else(missing)?;
     let key = secret(rows, row.by)?.ok_or_else(missing)?;
     Ok(Some(Box::new(Lock { key, content_key: row.content_key.0 })))
 }
 
-/// Whether a new copy is sealed as the tenant's are now, if it is.
+/// Whether a new copy is plaintext or uses the current secret for its mode.
 pub(super) fn fits(rows: &dyn Rows, tenant: TenantId, new: &Copy) -> Result<bool, RowsError> {
     let Some(seal) = new.codec.seal() else { return Ok(true) };
     let wanted = secret_for(rows, tenant, new.codec.encryption())?;
     Ok(wanted.is_some_and(|key| key.id == seal.key))
 }
 
-/// Refuses what came as it was to be kept before.
+/// Refuses a content that was prepared under an outdated policy.
 pub(super) fn changed_meanwhile<T>() -> Applied<T> {
     refuse(
         ErrorCode::Overloaded,
@@ -157,7 +163,7 @@ pub(super) fn changed_meanwhile<T>() -> Applied<T> {
     )
 }
 
-/// Says how contents are kept that come to a directory. What is there stays as it is.
+/// Sets a directory's encryption policy. Existing contents are not changed.
 pub(super) fn set(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &SetEncryption) -> Applied<Answer> {
     let tenant = wanted.tenant;
     let Some(mut row) = context.read::<TenantRow>(&keys::tenant(tenant))? else {
@@ -179,7 +185,7 @@ pub(super) fn set(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &SetEnc
     Ok(Answer::Done)
 }
 
-/// What is said of a directory goes with it to its new name.
+/// Moves the policies of a renamed directory to its new path.
 pub(super) fn renamed(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -194,7 +200,7 @@ pub(super) fn renamed(
     Ok(())
 }
 
-/// Directories of these paths are gone, and what was said of them.
+/// Removes the policies of deleted directories.
 pub(super) fn removed(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -207,15 +213,12 @@ pub(super) fn removed(
     Ok(())
 }
 
-/// Whether anything may be encrypted in the cluster.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether the cluster has any secret, and so may hold encrypted contents.
 pub fn is_used(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(first(rows, &keys::all(Family::DomainKey), Order::Forward)?.is_some())
 }
 
-/// As a row keeps it.
+/// Converts a wrapped key to its stored form.
 fn kept(secret: &[u8]) -> Sealed {
     Sealed(secret.to_vec())
 }

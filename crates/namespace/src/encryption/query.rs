@@ -1,4 +1,4 @@
-//! How contents are kept, for those who may know it; and for gateways what is to be done about keys.
+//! Queries for encryption policies, and for the pending key maintenance that gateways perform.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::schema::said::nearest;
 use crate::schema::values::{CopyRow, OwnRow, Row, TenantRow};
 use crate::tenants::may_administer;
 
-/// What the copy that a tenant has of a content is good for: whether it may be relied on, and how it is kept.
+/// Returns the tenant's row for a content, whether its copy is live, and the copy's encryption mode.
 fn standing(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -33,7 +33,8 @@ fn standing(
     Ok(copy.map(|copy| (own, copy.state == CopyState::Live, copy.codec.encryption())))
 }
 
-/// What is known of a content before it comes to a path: whether the tenant has it, kept as secret as it is to be there; and else what it is to be sealed with.
+/// Prepares a write to `path`. Returns whether the tenant already has the content `known` with sufficient
+/// encryption, and the secret with which to encrypt it otherwise.
 pub fn coming(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -52,7 +53,8 @@ pub fn coming(
     Ok((is_there, seal_with(rows, tenant, least)?))
 }
 
-/// Which of the contents that were found are not kept as secret as they are to be at a path, and what those that have to come are to be sealed with.
+/// Clears the flag of each found content whose encryption is too weak for `path`. Also returns the secret
+/// with which to encrypt the contents that must be uploaded.
 pub fn sift(
     rows: &dyn Rows,
     caller: Caller,
@@ -71,14 +73,15 @@ pub fn sift(
                 *is_there &= have >= wanted;
                 least = least.max(at_least(rows, tenant, wanted, have)?);
             }
-            // Another tenant's, which is kept as that one wants it.
+            // The copy is another tenant's and follows that tenant's policy.
             None => *is_there &= wanted == Encryption::None,
         }
     }
     Ok((found.into_iter().map(|(_, is_there)| is_there).collect(), seal_with(rows, tenant, least)?))
 }
 
-/// The secrets of what the caller's tenant would count on if it stored these contents without their bytes. What is in the clear takes none.
+/// Returns the secrets on which the caller's tenant would depend if it deduplicated these contents. Plaintext
+/// copies need none.
 ///
 /// # Errors
 /// `unauthenticated`.
@@ -101,7 +104,7 @@ pub fn openers(
     Ok(openers)
 }
 
-/// Whether data that are coded so may come to a path.
+/// Whether data encoded with `codec` satisfies the encryption policy at `path`.
 ///
 /// # Errors
 /// `unauthenticated`.
@@ -110,21 +113,20 @@ pub fn may_come(rows: &dyn Rows, caller: Caller, path: &str, codec: Codec) -> Ap
     Ok(wanted(rows, tenant, Some(path))? <= codec.encryption())
 }
 
-/// How contents are kept in a tree.
+/// The encryption policies of a tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TreeEncryption {
-    /// Whose it is.
     pub tenant: TenantId,
-    /// The name of that.
+    /// The tenant's name.
     pub name: String,
-    /// What is said, in the order of the paths.
+    /// The policies, ordered by path.
     pub directories: Vec<Said>,
 }
 
-/// What holds at a path, and all that is said in its tree.
+/// Returns the policy that applies to a path, and all policies of its tree.
 ///
 /// # Errors
-/// `unauthenticated`; `forbidden` to users who do not manage their tenant; `not_found` to guests.
+/// `unauthenticated`; `forbidden` for users who do not manage their tenant; `not_found` for other tenants.
 pub fn at_path(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<(Option<Said>, TreeEncryption)> {
     let who = enter(rows, caller)?;
     acts_for_tenant(&who)?;
@@ -134,23 +136,23 @@ pub fn at_path(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<(Option<S
     Ok((said, TreeEncryption { tenant: who.tenant, name, directories: row.directories }))
 }
 
-/// How contents are kept in the cluster, and what secrets there are.
+/// The cluster's encryption policies and a summary of its secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterEncryption {
-    /// Trees of which something is said …
+    /// The trees that have policies.
     pub trees: Vec<TreeEncryption>,
-    /// … and whether there are more.
+    /// Whether `trees` was truncated.
     pub more: bool,
-    /// How many secrets open with which master key.
+    /// Number of secrets wrapped by each master key.
     pub masters: BTreeMap<String, u64>,
-    /// Secrets of tenants that are gone, with which others still read something.
+    /// Number of deleted tenants' secrets that importers still depend on.
     pub retired: u64,
 }
 
-/// The same for administrators, of all tenants.
+/// Returns the encryption state of all tenants.
 ///
 /// # Errors
-/// `unauthenticated`; `forbidden` to all others.
+/// `unauthenticated`; `forbidden` unless the caller is an administrator.
 pub fn of_cluster(rows: &dyn Rows, token: &TokenHash) -> Applied<ClusterEncryption> {
     may_administer(&authenticate(rows, token)?)?;
     let mut found = ClusterEncryption::default();
@@ -180,10 +182,7 @@ pub fn of_cluster(rows: &dyn Rows, token: &TokenHash) -> Applied<ClusterEncrypti
     Ok(found)
 }
 
-/// A page of all secrets, and where the next one begins.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns a page of all secrets, and the cursor for the next page.
 pub fn all_keys(rows: &dyn Rows, after: &[u8]) -> Result<(Vec<WrappedKey>, Option<Key>), RowsError> {
     let (mut found, mut more) = (Vec::new(), false);
     let all = keys::all(Family::DomainKey);
@@ -200,32 +199,28 @@ pub fn all_keys(rows: &dyn Rows, after: &[u8]) -> Result<(Vec<WrappedKey>, Optio
     Ok((found, next))
 }
 
-/// Where a page begins.
+/// Returns the first key of the page after the cursor `after`.
 fn behind(start: &Key, after: &[u8]) -> Key {
     if after.is_empty() { start.clone() } else { start.clone().max([after, &[0]].concat()) }
 }
 
-/// A content that a tenant reads with the secret of one that is gone.
+/// A content that a tenant decrypts with a deleted tenant's secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Borrowed {
-    /// Who reads it.
+    /// The importing tenant.
     pub tenant: TenantId,
-    /// The content.
     pub hash: ContentHash,
-    /// By which copy.
+    /// The copy that the tenant reads.
     pub copy: CopyId,
-    /// The secret that this was sealed with, once.
+    /// The secret with which the copy was originally encrypted.
     pub sealed_with: DomainKeyId,
-    /// What opens it now.
+    /// The keys that currently decrypt the copy.
     pub lock: Lock,
-    /// The tenant's own secret, where it has one.
+    /// The importer's own secret, if it has one.
     pub own: Option<WrappedKey>,
 }
 
-/// A page of those, and where the next one begins.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns a page of the contents that depend on deleted tenants' secrets, and the cursor for the next page.
 pub fn all_borrowed_from_the_gone(
     rows: &dyn Rows,
     after: &[u8],
@@ -233,7 +228,7 @@ pub fn all_borrowed_from_the_gone(
     let all = keys::all(Family::Borrowed);
     let cut_short = || RowsError::cut_short(Family::Borrowed);
     let (mut at, mut left) = (behind(&all.start, after), Vec::new());
-    // Of those who are still there only the first is looked at.
+    // For a secret whose tenant still exists, read only the first row and skip the rest.
     for _ in 0..KEYS_AT_ONCE {
         let Some((key, _)) = first(rows, &(at.clone()..all.end.clone()), Order::Forward)? else {
             return Ok((open_all(rows, left)?, None));
@@ -259,7 +254,7 @@ pub fn all_borrowed_from_the_gone(
 fn open_all(rows: &dyn Rows, left: Vec<(TenantId, ContentHash)>) -> Result<Vec<Borrowed>, RowsError> {
     let mut found = Vec::with_capacity(left.len());
     for (tenant, hash) in left {
-        // What a tenant has that is gone, too, is being dropped.
+        // If the importer is deleted too, its references are being dropped anyway.
         if rows.get(&keys::tenant(tenant))?.is_some() {
             found.extend(borrowed(rows, tenant, hash)?);
         }

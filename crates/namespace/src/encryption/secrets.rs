@@ -1,8 +1,9 @@
-//! The life of the secrets that keys of contents follow from.
+//! The lifecycle of the secrets from which content keys are derived.
 //!
-//! A tenant's secret ends with the tenant, so that nobody can read what it alone had, whatever is left of it on disks. What others have imported from it they
-//! read with that secret until gateways, which have the master key, have wrapped the keys of these contents with the importers' own. A tuple of secret, tenant and
-//! content stands for each that is left, so it is known when the secret may go.
+//! A tenant's secret is destroyed with the tenant, so that contents which only that tenant had become
+//! unreadable, whatever remains on disks. Importers keep using the secret until gateways, which hold the
+//! master key, have wrapped the affected content keys with the importers' own secrets. Each remaining
+//! dependency has a (secret, tenant, content) row, and the secret is removed with the last one.
 
 use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::error::ErrorCode;
@@ -19,44 +20,43 @@ use crate::schema::encryption::{
 use crate::schema::keys;
 use crate::schema::values::{CopyRow, Mark, OwnRow, TenantRow};
 
-/// What gateways have done about keys. What does not fit any more is passed over.
+/// The results of a gateway's key maintenance. Outdated items are skipped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepKeys {
-    /// First secrets of tenants.
+    /// New secrets for tenants that had none.
     pub made: Vec<(TenantId, WrappedKey)>,
-    /// Contents that open with the secret of the tenant that reads them.
+    /// Content keys that are now wrapped with the importer's own secret.
     pub reopened: Vec<Reopened>,
-    /// Secrets that open with another master key.
+    /// Secrets that are now wrapped with another master key.
     pub rewrapped: Vec<Rewrapped>,
 }
 
-/// A content that opens with another secret.
+/// A content key that was rewrapped with another secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reopened {
-    /// Who reads it.
+    /// The importing tenant.
     pub tenant: TenantId,
-    /// The content.
     pub hash: ContentHash,
-    /// The copy that the tenant had.
+    /// The copy that the tenant used when the gateway read it.
     pub copy: CopyId,
-    /// The secret with which it opened.
+    /// The previous secret.
     pub from: DomainKeyId,
-    /// That with which it opens.
+    /// The new secret.
     pub by: DomainKeyId,
-    /// The content's key, wrapped.
+    /// The content key, wrapped with `by`.
     pub content_key: Vec<u8>,
 }
 
-/// A secret that opens with another master key.
+/// A secret that was rewrapped with another master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rewrapped {
-    /// The name of the one before.
+    /// The name of the previous master key.
     pub before: String,
-    /// The secret.
+    /// The newly wrapped secret.
     pub key: WrappedKey,
 }
 
-/// Sees to it that a tenant has a secret, or the cluster.
+/// Ensures that the tenant `of`, or the cluster for `None`, has a secret. Stores `offered` if it has none.
 pub(super) fn have(
     context: &mut Context<'_, '_>,
     of: Option<TenantId>,
@@ -89,7 +89,8 @@ fn take(context: &mut Context<'_, '_>, of: Option<TenantId>, row: EncryptionRow,
     context.batch.put(encryption(of), &EncryptionRow { key: Some(key.id), ..row });
 }
 
-/// A tenant has a content from now on by a copy of another's. Where that is sealed with a tenant's secret, it reads it as the other does.
+/// Records that `tenant` now uses a copy of `from`. If the copy is encrypted with a tenant's secret, `tenant`
+/// gets the same keys as `from`.
 pub(crate) fn lend(
     context: &mut Context<'_, '_>,
     (from, tenant): (TenantId, TenantId),
@@ -108,7 +109,7 @@ pub(crate) fn lend(
     if !is_of(context, theirs.by, tenant)? {
         context.batch.put(borrowed(theirs.by, tenant, hash), &Mark);
     } else if theirs.by == seal.key {
-        // Its own comes back to it.
+        // The tenant is importing a copy encrypted with its own secret.
         return Ok(());
     }
     context.batch.put(opener(tenant, hash), &theirs);
@@ -120,7 +121,7 @@ fn is_of(context: &Context<'_, '_>, id: DomainKeyId, tenant: TenantId) -> Result
     Ok(row.is_some_and(|row| row.of == Some(tenant) && !row.is_retired))
 }
 
-/// Whoever looks at what a tenant gives others has to know that some of it is encrypted.
+/// Flags the tenant as having encrypted contents, which imports from it must take into account.
 fn note_used(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
     let key = keys::tenant(tenant);
     if let Some(mut row) = context.read::<TenantRow>(&key)?.filter(|row| !row.is_encrypted) {
@@ -131,7 +132,7 @@ fn note_used(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), Rows
     Ok(())
 }
 
-/// A tenant does not read a content any more by a copy that is sealed with a tenant's secret.
+/// Removes a tenant's dependency on a secret when it stops using a copy encrypted in `tenant` mode.
 pub(crate) fn give_back(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -160,7 +161,7 @@ fn is_borrowed(context: &Context<'_, '_>, id: DomainKeyId) -> Result<bool, RowsE
     Ok(first(context.batch, &all_borrowed(id), Order::Forward)?.is_some())
 }
 
-/// Ends the secret of a tenant that ends: at once, unless others read something with it.
+/// Destroys a deleted tenant's secret, or retires it if importers still depend on it.
 pub(crate) fn end(context: &mut Context<'_, '_>, tenant: TenantId, row: &TenantRow) -> Result<(), RowsError> {
     let key = encryption(Some(tenant));
     let said: Option<EncryptionRow> = if row.is_encrypted { context.read(&key)? } else { None };
@@ -176,7 +177,7 @@ pub(crate) fn end(context: &mut Context<'_, '_>, tenant: TenantId, row: &TenantR
     Ok(())
 }
 
-/// Takes over what gateways have done about keys.
+/// Stores the results of a gateway's key maintenance.
 pub(crate) fn keep(context: &mut Context<'_, '_>, done: &KeepKeys) -> Result<Reply, RowsError> {
     let mut count = 0;
     for (tenant, key) in &done.made {
@@ -202,7 +203,8 @@ pub(crate) fn keep(context: &mut Context<'_, '_>, done: &KeepKeys) -> Result<Rep
     Ok(Reply::Swept { done: count, more: false })
 }
 
-/// Only while the tenant reads the very copy: another may have another key.
+/// Stores a rewrapped content key, but only if the tenant still uses the same copy. Another copy may have
+/// another key.
 fn reopen(context: &mut Context<'_, '_>, one: &Reopened) -> Result<bool, RowsError> {
     let Reopened { tenant, hash, copy, from, by, content_key } = one;
     let own = context.read::<OwnRow>(&keys::own(*tenant, hash))?;

@@ -1,8 +1,9 @@
-//! The feed of a tenant's tree: every change, in the order of the commits, for those who follow it.
+//! The change feed: every change to a tenant's tree, in commit order.
 //!
-//! A change is a row beside what it tells of, written by the same command: so there is none without the other, on any engine and
-//! after any crash. Each tenant's changes are numbered by themselves, without gaps, so that whoever reads them misses none, and learns
-//! nothing of what others do. They are kept for a time, in which a reader may be away (docs/design/metadata.md).
+//! The command that makes a change also writes its record, so the feed matches the tree on any engine and
+//! after any crash. Records are numbered per tenant without gaps, so a reader misses none and learns nothing
+//! about other tenants. The retention period limits how long a reader may be offline
+//! (docs/design/metadata.md).
 
 use hay_common::ids::TenantId;
 
@@ -15,7 +16,7 @@ use crate::schema::values::{ChangeRow, FeedRow, Mark, Row, TreeChange};
 
 pub mod query;
 
-/// Adds changes to a tenant's feed, in their order.
+/// Appends changes to a tenant's feed, in order.
 pub(super) fn tell(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -39,15 +40,12 @@ pub(super) fn tell(
     Ok(())
 }
 
-/// Whether changes could be forgotten now: a look is cheap, a command is a sync.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any records have expired. Checking first avoids a command, which costs a sync.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
     retention::is_due(rows, Family::ChangeExpiry, kept_ms)
 }
 
-/// Forgets changes that were kept for `kept_ms`, at most `max`.
+/// Removes up to `max` records that are older than `kept_ms`.
 pub(super) fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
     retention::forget(context, (Family::ChangeExpiry, kept_ms, max), |context, key, until_ms, max| {
         let tenant = keys::expiring_changes(key).ok_or_else(|| damaged("the time of changes"))?;
@@ -59,7 +57,8 @@ fn damaged(what: &str) -> RowsError {
     RowsError::Contradiction(format!("a key of {what} is cut short"))
 }
 
-/// Drops changes of a tenant from the oldest on: those of up to `until_ms`, at most `max`. Says how many.
+/// Drops up to `max` of a tenant's oldest records with timestamps up to `until_ms`. Returns the number
+/// dropped.
 pub(super) fn drop_oldest(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -92,7 +91,7 @@ pub(super) fn drop_oldest(
     Ok(dropped)
 }
 
-/// How many changes a tenant's tree has had.
+/// Returns the numbers of a tenant's newest and last expired changes.
 fn feed_of(rows: &dyn Rows, tenant: TenantId) -> Result<FeedRow, RowsError> {
     Ok(read(rows, &keys::feed(tenant))?.unwrap_or_default())
 }

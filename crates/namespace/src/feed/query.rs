@@ -1,4 +1,4 @@
-//! Reading a feed, page by page.
+//! Paged reads of a change feed.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -16,66 +16,64 @@ use crate::schema::spaces::member;
 use crate::schema::values::{ChangeRow, EntryRow, RestoredRow, Row, TokenRow};
 use crate::spaces::is_space;
 
-/// Bytes of the number in a cursor; the rest says whose it is.
+/// Length of the change number in a cursor. The remaining bytes bind the cursor to its feed.
 const NUMBER_BYTES: usize = 8;
 
-/// A place in a feed: behind a change. Opaque to everybody else.
+/// A position in a feed, just after a change. Opaque outside this module.
 ///
 /// ```text
-/// number of the change (8, big endian) │ SHA-256 over tenant, id of its root, incarnation, number (the first 8 bytes)
+/// change number (8, big endian) │ SHA-256 of tenant, root id, incarnation, change number (first 8 bytes)
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ChangeCursor(pub [u8; CHANGE_CURSOR_BYTES]);
 
-/// From where on changes are read.
+/// Where a read of the feed starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
-    /// Only what comes from now on.
+    /// After the newest change.
     Now,
-    /// The oldest that is kept.
+    /// At the oldest retained change.
     Oldest,
-    /// What comes after this place.
+    /// After this cursor.
     Cursor(ChangeCursor),
 }
 
-/// Which changes are read.
+/// Selects the changes to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangesQuery {
-    /// From where on.
     pub since: Since,
-    /// Only what concerns paths that begin so.
+    /// Only changes to paths with this prefix.
     pub prefix: String,
-    /// At most so many; 0: the default.
+    /// Maximum number of changes. 0 selects the default.
     pub limit: usize,
 }
 
-/// A change as its readers see it.
+/// A change record as returned to readers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// The place behind it.
+    /// The position just after this change.
     pub cursor: ChangeCursor,
-    /// When, and what.
     pub row: ChangeRow,
 }
 
 /// A page of a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangesPage {
-    /// Whose feed it is.
     pub tenant: TenantId,
-    /// From when on the caller's key opens nothing, in ms. No row changes then.
+    /// When the caller's key expires, in ms. No row changes at that moment.
     pub ends_ms: Option<u64>,
-    /// Whether the caller may follow the tree for as long as the rows of [`rests_on`] are as they were.
+    /// Whether the caller keeps its access to the feed as long as the rows of [`rests_on`] are unchanged.
     pub is_for_good: bool,
-    /// In the order of the commits.
+    /// In commit order.
     pub changes: Vec<Told>,
-    /// Where to go on. It may lie behind the last of `changes`: others were passed over.
+    /// The cursor for the next page. It can be past the last of `changes`, if later records were filtered
+    /// out.
     pub next: ChangeCursor,
-    /// Whether there is more already.
+    /// Whether more changes are already available.
     pub more: bool,
 }
 
-/// What makes the cursors of one feed.
+/// Creates and verifies the cursors of one feed.
 struct Signer(Sha256);
 
 impl Signer {
@@ -83,7 +81,7 @@ impl Signer {
         let root: Option<EntryRow> = read(rows, &keys::entry(tenant, b""))?;
         let root = root.ok_or_else(|| RowsError::Contradiction(format!("tenant {tenant} has no root")))?;
         let sum = Sha256::new().chain_update(tenant.as_bytes()).chain_update(root.id.as_bytes());
-        // What was given out before the metadata came back from a backup may be of changes that are gone.
+        // A cursor issued before a restore from backup may refer to changes that no longer exist.
         let restored: Option<RestoredRow> = read(rows, &keys::restored())?;
         Ok(Self(restored.map_or(sum.clone(), |row| sum.chain_update(row.incarnation.to_be_bytes()))))
     }
@@ -98,44 +96,42 @@ impl Signer {
         ChangeCursor(cursor)
     }
 
-    /// The number in a cursor, if it is one of this feed.
+    /// Returns the cursor's change number, if the cursor belongs to this feed.
     fn number(&self, cursor: &ChangeCursor) -> Option<u64> {
         let number = u64::from_be_bytes(*cursor.0.first_chunk::<NUMBER_BYTES>()?);
         (self.cursor(number) == *cursor).then_some(number)
     }
 }
 
-/// Families of the rows of [`rests_on`].
+/// The row families that [`rests_on`] can return.
 pub const RESTS_ON: [Family; 4] = [Family::Tenant, Family::Token, Family::Feed, Family::SpaceMember];
 
-/// The rows that decide whether a caller who has seen all changes is told that there are none: while they stay as they are, so does
-/// the answer, where it [`is_for_good`](ChangesPage::is_for_good).
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the keys of the rows on which an up-to-date caller's empty page depends. If the page
+/// [`is_for_good`](ChangesPage::is_for_good), it stays valid until one of these rows changes.
 pub fn rests_on(rows: &dyn Rows, caller: &Caller, tenant: TenantId) -> Result<Vec<Key>, RowsError> {
     let token = keys::token(&caller.token);
     let mut all = vec![keys::feed(tenant)];
     if let Some(tree) = caller.tree {
         all.push(keys::tenant(tree));
-        // Whoever follows a shared namespace does so as long as his own tenant belongs to it.
+        // Access to a shared namespace's feed lasts as long as the caller's tenant is a member.
         all.extend(read::<TokenRow>(rows, &token)?.map(|who| member(tree, who.tenant)));
     }
     all.push(token);
     Ok(all)
 }
 
-/// A page of changes of the caller's tree.
+/// Returns a page of the changes to the caller's tree.
 ///
 /// # Errors
-/// `unauthenticated`; `changes_gone` where the cursor is none of this feed, or what comes after it is not kept any more.
+/// `unauthenticated`; `changes_gone` if the cursor does not belong to this feed, or the changes after it have
+/// expired.
 pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, wanted: &ChangesQuery) -> Applied<ChangesPage> {
     let caller = caller.into();
     let (TokenRow { tenant, ends_ms, .. }, is_for_good) = match caller.tree {
-        // Whoever belongs to a shared namespace follows it.
+        // Members of a shared namespace may read its feed.
         Some(tree) if is_space(rows, tree)? => {
             let who = enter_for(rows, caller, Need::Read(""))?;
-            // What a user may do there rests on the tree and the groups of his own tenant, too.
+            // An ordinary user's access also depends on the grants and groups of the user's own tenant.
             (who, !who.is_members())
         }
         _ => (enter(rows, caller)?, true),

@@ -1,4 +1,5 @@
-//! Folds the list of a large file, a leaf with each command. A crash between two costs nothing: the file is whole after each.
+//! Converts a large file's manifest to shared leaves, one leaf per command. The file is valid after each
+//! command, so a crash in between is harmless.
 
 use hay_common::ids::{ContentHash, ManifestId, TenantId};
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
@@ -14,13 +15,13 @@ use crate::schema::keys::{self, Key};
 use crate::schema::leaves::{FoldingRow, LeafRow, Part, folding, leaf_id};
 use crate::schema::values::{ManifestRow, ManifestState, RefsRow, Row};
 
-/// Chunks of a file that stand in rows of its own.
+/// A run of chunks that are stored in the file's own manifest rows.
 struct Laid {
     rows: Vec<Key>,
-    /// Where the first begins.
+    /// The byte offset of the first chunk.
     offset: u64,
     chunks: Vec<Chunk>,
-    /// What the last row holds beyond those that were wanted.
+    /// The chunks of the last row that lie beyond the requested run.
     behind: Vec<Chunk>,
 }
 
@@ -28,7 +29,7 @@ fn bytes_of(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// Folds the next leaf of a file. What is left behind the last full one is laid in full rows.
+/// Converts the file's next leaf. The chunks after the last full leaf are repacked into full rows.
 pub(crate) fn fold(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -44,7 +45,7 @@ pub(crate) fn fold(
     };
     let wanted = chunk_count.saturating_sub(next).min(MANIFEST_FANOUT as u32);
     let Some(laid) = laid(context.batch, (tenant, id), next, wanted as usize)? else {
-        // Stopping for good would keep every other file from being served.
+        // Only log this: halting the filer would make every other file unavailable too.
         tracing::error!(%tenant, manifest = %id, next, "the list of a file is not as it should be, and stays as it is");
         context.batch.remove(key);
         return Ok(Reply::Swept { done: 0, more: false });
@@ -64,7 +65,8 @@ pub(crate) fn fold(
     Ok(Reply::Swept { done: wanted.into(), more: end < chunk_count })
 }
 
-/// So many chunks of a file from chunk `next` on, with which a row begins. `None` where they are not there like that.
+/// Reads `wanted` chunks starting at chunk `next`, which must begin a row. Returns `None` if the rows are not
+/// laid out that way.
 fn laid(
     rows: &dyn Rows,
     (tenant, id): (TenantId, ManifestId),
@@ -97,8 +99,8 @@ fn laid(
     Ok(Some(laid))
 }
 
-/// Has a file count on a leaf in the place of its chunks. `false`: the leaf is being given up, and what it counted on dropped; there is room for it again
-/// after that.
+/// Replaces the chunks with a reference to a shared leaf. Returns `false` if a leaf with that id is still
+/// being drained; the caller retries once it is gone.
 fn share(
     context: &mut Context<'_, '_>,
     (tenant, id): (TenantId, ManifestId),
@@ -114,7 +116,8 @@ fn share(
         None => 0,
         Some(ManifestState::Published { entries, root: known, .. }) if known == root => entries,
         Some(ManifestState::Published { .. } | ManifestState::Unpublished { .. }) => {
-            // Two leaves whose hashes begin alike: nobody finds such, and the file is as good without.
+            // Two leaves whose hashes share the id prefix. This is practically impossible, and the file is
+            // valid without sharing.
             return Ok(true);
         }
         Some(ManifestState::Draining) => return Ok(false),
@@ -124,7 +127,7 @@ fn share(
         lay(context, (tenant, leaf), (0, 0), &chunks);
         context.count(|c| c.manifests_published += 1)?;
     } else {
-        // The leaf holds each of them: none can be the last reference.
+        // The leaf references each of these chunks, so none loses its last reference.
         context.batch.look_ahead(chunks.iter().map(|chunk| keys::own(tenant, &chunk.hash)).collect())?;
         for chunk in &chunks {
             content::release(context, tenant, &chunk.hash)?;
@@ -142,7 +145,7 @@ fn hash_of(chunks: &[Chunk]) -> ContentHash {
     Node { level: 0, children: chunks.iter().map(child).collect() }.hash()
 }
 
-/// Writes chunks in full rows, from a number and an offset on.
+/// Writes chunks in full rows, starting at a chunk number and byte offset.
 fn lay(
     context: &mut Context<'_, '_>,
     (tenant, id): (TenantId, ManifestId),

@@ -1,8 +1,9 @@
-//! Leaves that large files have in common (docs/design/large-files.md).
+//! Manifest leaves shared between large files (docs/design/large-files.md).
 //!
-//! A file's chunks come in rows of its own. Once it is published, the background folds the list: each full leaf of its tree goes into a manifest that
-//! all files of the tenant with the same 1,024 chunks in that place count on, and the file has one row for it. Nothing else changes: the
-//! same chunks are read, and each of them is counted on as long as a file has it.
+//! A file starts with its chunks in its own manifest rows. After it is published, a background job *folds*
+//! the manifest: each full leaf of its hash tree moves into a separate manifest, and the file keeps one row
+//! that points to it. All files of the tenant that have the same leaf of 1,024 chunks share that manifest.
+//! Reads return the same chunks, and each chunk stays referenced as long as a file contains it.
 
 mod fold;
 
@@ -19,32 +20,29 @@ use crate::schema::values::{RefsRow, Row};
 
 pub(super) use fold::fold;
 
-/// The version of what commands do from which on lists are folded.
+/// First state-machine version with shared manifest leaves.
 pub const SINCE: u8 = 4;
 
-/// Whether a file of so many chunks has a full leaf.
+/// Whether a file with this many chunks has a full leaf.
 fn is_large(chunk_count: u32) -> bool {
     chunk_count as usize >= MANIFEST_FANOUT
 }
 
-/// A file is there whose list may have to be folded.
+/// Queues a newly published manifest for folding, if it is large enough.
 pub(super) fn note(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
     if context.version >= SINCE && is_large(chunk_count) {
         context.batch.put(folding(tenant, id), &FoldingRow { next: 0 });
     }
 }
 
-/// No file has the list any more.
+/// Removes a manifest that no file uses any more from the folding queue.
 pub(super) fn forget(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
     if context.version >= SINCE && is_large(chunk_count) {
         context.batch.remove(folding(tenant, id));
     }
 }
 
-/// A list that is still to be folded: the next after `last`, and behind the last one the first again.
-///
-/// # Errors
-/// When rows can't be read.
+/// Returns the next manifest to fold after `last`, wrapping around at the end of the queue.
 pub fn next_to_fold(
     rows: &dyn Rows,
     last: Option<(TenantId, ManifestId)>,
@@ -59,7 +57,7 @@ pub fn next_to_fold(
     Ok(None)
 }
 
-/// What begins at chunk `number` of a manifest or last before it, and with which chunk.
+/// Returns the last manifest row that starts at or before chunk `number`, with its first chunk's number.
 fn part_before(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -71,7 +69,8 @@ fn part_before(
     Ok(Some((refs_number(&key)?, Part::decode(&value)?)))
 }
 
-/// The row of chunks that begins at chunk `number` of a file or last before it, and with which chunk. Those of a leaf are told as they stand in the file.
+/// Returns the last row of chunks that starts at or before chunk `number`, with its first chunk's number.
+/// Numbers and offsets within a shared leaf are translated to those of the file.
 pub(super) fn row_before(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -95,7 +94,7 @@ pub(super) fn row_before(
     }
 }
 
-/// Chunks of a file from chunk `number` on, as many as stand in one row with it.
+/// Returns a file's chunks from chunk `number` to the end of the row that contains it.
 pub(super) fn row_from(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -108,10 +107,10 @@ pub(super) fn row_from(
     Ok(Some(row).filter(|row| !row.chunks.is_empty()))
 }
 
-/// A chunk with its number, and where it begins in the file.
+/// A chunk with its number and its byte offset in the file.
 pub(super) type Placed = (u32, u64, Chunk);
 
-/// At most `max` chunks of a file, from chunk `number` on.
+/// Returns up to `max` chunks of a file, starting at chunk `number`.
 pub(super) fn chunks_from(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -134,7 +133,7 @@ pub(super) fn chunks_from(
                 for (number, offset, _) in found.iter_mut().skip(had) {
                     (*number, *offset) = (*number + start, *offset + leaf.offset);
                 }
-                // Behind the file's last chunk nothing is found.
+                // Nothing is found past the file's last chunk.
                 (found.len() > had).then(|| start.saturating_add(leaf.chunks))
             }
         };
@@ -142,7 +141,8 @@ pub(super) fn chunks_from(
     Ok(found)
 }
 
-/// Adds chunks from `number` on, which the row of chunk `start` holds or one behind it, until there are `max`. Where a leaf is in the way, gives its number.
+/// Appends chunks from `number` onwards to `found` until it holds `max`, scanning from the row that begins at
+/// chunk `start`. If the scan reaches a shared leaf, returns the leaf's first chunk number.
 fn see(
     rows: &dyn Rows,
     (tenant, id): (TenantId, ManifestId),

@@ -1,4 +1,4 @@
-//! Following links.
+//! Resolves paths that contain a link.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -17,17 +17,17 @@ use crate::schema::links::LeadsTo;
 use crate::schema::values::{Attribute, EntryRow};
 use crate::spaces::is_space;
 
-/// Where a path leads that has a link in it.
+/// The resolved target of a path that contains a link.
 pub struct Place {
-    /// The caller in that tree. He may read there.
+    /// The caller in the target's tree, with read access already checked.
     pub visitor: Visitor,
-    /// The path in it.
+    /// The path in the target's tree.
     pub path: String,
-    /// The path of the link, and where that leads itself.
+    /// The link's own path and its target.
     link: (String, LeadsTo),
 }
 
-/// The link that stands at a path or above it: its own path, and where it leads.
+/// Returns the path and target of the link at `path` or at one of its ancestors.
 pub(crate) fn link_on(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -36,7 +36,7 @@ pub(crate) fn link_on(
     for name in std::iter::once(path.as_str()).chain(path.parents()) {
         let is_directory = name.is_empty() || name.ends_with('/');
         if is_directory && rows.get(&keys::entry(tenant, name.as_bytes()))?.is_some() {
-            // So is all above it.
+            // All ancestors of a directory are directories.
             return Ok(None);
         }
         let name = name.trim_end_matches('/');
@@ -48,7 +48,7 @@ pub(crate) fn link_on(
 }
 
 /// # Errors
-/// `is_link` where a path leads into another tree: what is there is removed and renamed by its own path alone.
+/// `is_link` if the path leads through a link. Deletes and renames never follow links.
 pub(crate) fn none_above(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<()> {
     match link_on(rows, tenant, path)? {
         Some((link, _)) => in_the_way(&link),
@@ -56,7 +56,8 @@ pub(crate) fn none_above(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>)
     }
 }
 
-/// Refuses what is not done by way of a link. A gateway that stores something follows it, and asks again at the place that it leads to.
+/// Refuses an operation whose path contains a link. For a write, the gateway resolves the link and retries at
+/// the target.
 pub(crate) fn in_the_way<T>(link: &str) -> Applied<T> {
     refuse(
         ErrorCode::IsLink,
@@ -67,10 +68,12 @@ pub(crate) fn in_the_way<T>(link: &str) -> Applied<T> {
     )
 }
 
-/// Follows the link in a path that no entry has which could be read. `None`: there is none in it.
+/// Follows the link in a path that has no readable entry of its own. Returns `None` if the path contains no
+/// link.
 ///
 /// # Errors
-/// `link_revoked` or `link_dangling`, to those whose tree it is. To its guests `not_found`, as of any tree that is not open to them.
+/// `link_revoked` or `link_dangling` for callers with full access to the link's tree. Restricted callers get
+/// `not_found`, as for any tree that they cannot access.
 pub(crate) fn follow(
     rows: &dyn Rows,
     caller: Caller,
@@ -97,8 +100,9 @@ pub(crate) fn follow(
     Ok(Some(Place { visitor: there, path: real, link: (at, to) }))
 }
 
-/// What is told of a link that leads to nothing that the caller may see. That the very entry is gone which it was made for is told as well: who has the
-/// link was shown that. Of what has taken its place nothing is.
+/// Builds the error for a link whose target the caller may not see. It reveals whether the link's original
+/// entry still exists, since the link's holder has already seen that entry. It reveals nothing about a
+/// replacement.
 fn closed<T>(rows: &dyn Rows, visitor: &Visitor, (at, to): (&str, &LeadsTo), refused: Failure) -> Applied<T> {
     let is_closed = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);
     if visitor.guest_of.is_some() || !is_closed {
@@ -132,15 +136,16 @@ fn dangling<T>(link: &str) -> Applied<T> {
 }
 
 impl Place {
-    /// Whose tree it lies in.
+    /// The tenant that owns the target.
     pub fn tenant(&self) -> TenantId {
         self.visitor.who.tenant
     }
 
-    /// What stands there. `tree`: that in which it lies.
+    /// Returns the target entry. `tree` is the target's tree.
     ///
     /// # Errors
-    /// `link_dangling`; `is_link` where there is another link; `not_found`, `is_directory`, `not_directory`.
+    /// `link_dangling`; `is_link` if the target leads to another link; `not_found`, `is_directory`,
+    /// `not_directory`.
     pub fn entry(&self, tree: &Tree<'_>) -> Applied<EntryRow> {
         let (tenant, path) = (self.tenant(), EntryPath::parse(&self.path)?);
         if let Some(row) = entry_at(tree, tenant, &self.path)?.filter(|row| !row.is_link()) {
@@ -159,11 +164,12 @@ impl Place {
         absent(tree, tenant, path)
     }
 
-    /// Whether something may be stored there by way of a link in the tree of `home`. An administrator may store anywhere, and others put links into his
-    /// tenant's folders: they would choose by one what his programs write over. So he needs there what any key of his tenant does.
+    /// Checks that a write may pass through a link in the tree of `home`. An administrator may write
+    /// anywhere, so a link planted by another tenant could choose what the administrator's programs
+    /// overwrite. An administrator therefore needs the access that any key of `home` would need.
     fn takes_from(&self, rows: &dyn Rows, home: TenantId) -> Applied<()> {
         if !self.visitor.who.administrator {
-            // The command asks for it.
+            // The command checks access itself.
             return Ok(());
         }
         let any_key = Visitor { guest_of: Some(home), ..self.visitor };
@@ -180,10 +186,7 @@ impl Place {
         }
     }
 
-    /// For those who go on with it.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Describes the target, for a gateway that continues there.
     pub fn target(&self, rows: &dyn Rows) -> Result<LinkTarget, RowsError> {
         target(rows, self.tenant(), &self.path)
     }
@@ -193,20 +196,21 @@ fn target(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<LinkTarget, R
     Ok(LinkTarget { tenant, tenant_name: name_of(rows, tenant)?, path: path.to_owned() })
 }
 
-/// Where a link leads, for those who may know.
+/// Returns a link's target, for callers who may see it.
 pub(crate) fn target_of(rows: &dyn Rows, row: &EntryRow) -> Result<Option<LinkTarget>, RowsError> {
-    // A shared namespace stands for itself.
+    // The mount of a shared namespace is not shown as a link.
     row.leads_to().filter(|_| !row.is_mount()).map(|to| target(rows, to.tenant, &to.path)).transpose()
 }
 
-/// The tree and the path at which something is to be stored whose path has a link in it. Nothing has to be there.
+/// Resolves the path of a write through a link, and returns the target's tree and path. The target need not
+/// exist.
 ///
 /// # Errors
-/// Those of [`follow`]; `not_found` where there is no link in it.
+/// Those of [`follow`]; `not_found` if the path contains no link.
 pub fn place_of(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<(TenantId, String)> {
     let visitor = visit(rows, caller)?;
     visitor.may_now(rows, Need::Read(path))?;
-    // Who stores something in another's tree means that tree: its tenant does not choose where else it ends.
+    // A write to another tenant's tree is meant for that tree. Its owner must not be able to redirect it.
     if authenticate(rows, &caller.token)?.tenant != visitor.who.tenant {
         return refuse(ErrorCode::NotFound, "links in another tenant's tree are not stored through");
     }
@@ -224,7 +228,8 @@ pub fn place_of(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<(TenantI
         return refuse(ErrorCode::IsLink, text);
     }
     place.takes_from(rows, visitor.who.tenant)?;
-    // Of the kind that is wanted, whatever is there: that is for the command to say.
+    // Keep the requested kind (file or directory), whatever is at the target. The command checks for
+    // conflicts.
     let name = place.path.trim_end_matches('/');
     let slash = if asked.is_directory() && !name.is_empty() { "/" } else { "" };
     Ok((place.tenant(), format!("{name}{slash}")))

@@ -1,8 +1,9 @@
-//! Links: entries of one tenant's tree that lead into another's.
+//! Links: entries in one tenant's tree that point into another's.
 //!
-//! A link is a name and no right. Whoever reads by one is asked for at the place that it leads to, in the same snapshot, as if he had named that
-//! himself: what is revoked there is closed here from the same commit on, and nobody sees by a link what he could not see without one. It is followed
-//! once: further links in what it leads to lead nowhere from here, so that there are no cycles (docs/design/sharing.md).
+//! A link grants nothing. The caller is checked at the target, in the same snapshot, as if it had named the
+//! target directly. A revocation therefore closes the link in the same commit, and a link reveals nothing
+//! that the caller could not otherwise see. Links are followed only once, so there are no cycles
+//! (docs/design/sharing.md).
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::ErrorCode;
@@ -28,30 +29,30 @@ mod follow;
 pub use follow::place_of;
 pub(super) use follow::{follow, in_the_way, link_on, none_above, target_of};
 
-/// From this version of what commands do on there are links.
+/// First state-machine version with links.
 pub const SINCE: u8 = 3;
-/// From this version on nothing is stored by way of those that users have made who do not manage their tenant (docs/design/sharing.md).
+/// First version in which links created by ordinary users cannot be written through (docs/design/sharing.md).
 const FOR_READING_SINCE: u8 = 4;
 
-/// Makes a link.
+/// Creates a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateLink {
-    /// Into whose tree it leads.
+    /// The tree that the link points into.
     pub source_tree: TenantId,
-    /// To what is at this path there. A directory may be named without its slash.
+    /// The path that the link points to. A directory may be named without its slash.
     pub source: String,
-    /// Where it is to stand. A slash at the end changes nothing.
+    /// The path of the link itself. A trailing slash is ignored.
     pub target: String,
-    /// What all keys of the tenant that gets it may do with the source, at least.
+    /// The minimum access to the source for all keys of the receiving tenant.
     pub relation: Relation,
-    /// Its id.
+    /// The id of the link's entry.
     pub entry_id: EntryId,
     /// As in [`PutFile::directory_seed`].
     pub directory_seed: u128,
 }
 
-/// Makes a link in the tree of `who`. That its tenant wants it there is said by whose token it is, or by what that may do in the tree: see
-/// [`super::permissions::Visitor::may_act`].
+/// Creates a link in the tree of `who`. The receiving tenant consents either by using its own token or by
+/// having granted the caller write access: see [`super::permissions::Visitor::may_act`].
 pub(super) fn create(
     context: &mut Context<'_, '_>,
     (token, who): (TokenHash, &TokenRow),
@@ -96,8 +97,9 @@ pub(super) fn create(
     Ok(SharingAnswer::Linked)
 }
 
-/// Finds what a link is to lead to, and lets the tenant that gets it do there what is wanted, if it may not yet. Whoever may not grant that has to have
-/// it himself: then the link is good for him, and for whom it is open to besides.
+/// Resolves the link's source, and grants the receiving tenant the requested access if it lacks it. A caller
+/// who may not grant must have that access itself. The link then works only for callers who already have
+/// access.
 fn open_source(
     context: &mut Context<'_, '_>,
     (token, home): (TokenHash, TenantId),

@@ -1,4 +1,5 @@
-//! The audit log on whatever engine: told with what it tells of, and whole to its end.
+//! Engine conformance tests for the audit log: records are written with their actions, and chains verify to
+//! the end.
 
 use hay_common::audit::{Action as Deed, Chain, Denied, Fault, Outcome, Record, Stream, Verifier};
 
@@ -9,10 +10,10 @@ use crate::limits::LOG_TIME_JUMP_MAX;
 
 const KEPT_MS: u64 = 600_000;
 
-/// What can be read of each chain, if it is whole.
+/// The records of each chain, or the fault that verification found.
 pub type Log = BTreeMap<Chain, Result<Vec<Record>, Fault>>;
 
-/// The whole log, verified page by page.
+/// Reads and verifies the whole log, page by page.
 pub fn verified(rows: &dyn Rows, limit: usize) -> Log {
     let mut wanted = AuditQuery { limit, ..AuditQuery::default() };
     let (mut under_way, mut all) = (BTreeMap::new(), Log::new());
@@ -37,7 +38,7 @@ pub fn verified(rows: &dyn Rows, limit: usize) -> Log {
     all
 }
 
-/// An administrator at work.
+/// A test driver that acts as an administrator.
 pub struct Office<'e> {
     pub engine: &'e mut dyn Engine,
     sequence: u64,
@@ -45,7 +46,7 @@ pub struct Office<'e> {
 }
 
 impl<'e> Office<'e> {
-    /// With an audit log.
+    /// Bootstraps the engine and activates the audit log.
     pub fn open(engine: &'e mut dyn Engine) -> Self {
         engine.apply(&[bootstrap()]);
         let mut office = Self { engine, sequence: 0, wall_ms: START_MS };
@@ -69,7 +70,7 @@ impl<'e> Office<'e> {
         self.again(change)
     }
 
-    /// Under the same number as the one before.
+    /// Sends a change with the previous command's sequence number.
     fn again(&mut self, change: Change) -> Result<Answer, ErrorCode> {
         let action = Action::Administer(Administer { change, idempotency: None });
         let (session, sequence) = (SessionId::from_random(9), self.sequence);
@@ -79,7 +80,7 @@ impl<'e> Office<'e> {
         }
     }
 
-    /// Something that was refused so often.
+    /// Records `count` denials.
     pub fn refuse(&mut self, who: Option<TokenHash>, count: u64, kept_max: u32) {
         let outcome = if who.is_some() { Outcome::Forbidden } else { Outcome::Unauthenticated };
         let denied = vec![Denied { who, action: Deed::Read, outcome, count, object: "a/b".to_owned() }];
@@ -100,7 +101,7 @@ impl<'e> Office<'e> {
         log
     }
 
-    /// What a chain tells, from which number on.
+    /// Returns the number of a chain's first record, and its records as text.
     fn told(&self, tenant: TenantId, stream: Stream) -> (u64, Vec<String>) {
         let log = self.log();
         let Some(records) = log.get(&Chain { tenant, stream }) else { return (0, Vec::new()) };
@@ -127,12 +128,12 @@ fn key(n: u128, name: &str) -> Change {
     Change::CreateKey { tenant: other(n), name: name.to_owned(), principal, token, access: Access::Read }
 }
 
-/// All that an engine has to do for it.
+/// Runs the audit log conformance tests on an engine.
 pub fn keeps_an_audit_log(engine: &mut dyn Engine) {
     use hay_common::audit::CLUSTER;
     let mut office = Office::open(engine);
     office.change(create(1)).unwrap();
-    // Once more, refused, and by somebody else: nothing was done.
+    // A retry and a refused command write no record.
     office.again(create(1)).unwrap();
     assert_eq!(office.change(create(1)), Err(ErrorCode::AlreadyExists));
     office.change(key(1, "laptop")).unwrap();
@@ -160,14 +161,14 @@ pub fn keeps_an_audit_log(engine: &mut dyn Engine) {
     assert_eq!((event.principal, event.request), (Some(PrincipalId::from_random(3)), Some(0xfe)));
     assert_eq!(event.other, Some(tenant()));
     assert!(event.detail.ends_with("may read"), "{}", event.detail);
-    // Its log outlives a tenant.
+    // A tenant's log outlives the tenant.
     office.advance(KEPT_MS / 2);
     office.change(Change::DeleteTenant { tenant: other(1) }).unwrap();
     office.change(create(2)).unwrap();
     office.engine.restart(true);
     assert_eq!(office.told(other(1), Stream::Deeds).1.last().unwrap(), "DeleteTenant t1 Done 1");
 
-    // The oldest go, and what is left is whole.
+    // The oldest records expire, and the rest still verify.
     let due = |office: &Office<'_>| view(office.engine, |rows| is_due(rows, KEPT_MS).unwrap());
     assert!(!due(&office));
     office.advance(KEPT_MS / 2);
@@ -186,7 +187,7 @@ pub fn keeps_an_audit_log(engine: &mut dyn Engine) {
     let left: Vec<TenantId> = office.log().keys().map(|chain| chain.tenant).collect();
     assert_eq!(left, [CLUSTER, CLUSTER, other(2)], "of a tenant that is gone nothing is left at last");
 
-    // Who else reads in a tenant's tree, as soon as all filers know the command.
+    // Cross-tenant reads are recorded once all filers support the command.
     let read =
         |tree| Op::NoteRead(GuestRead { tree, path: "a/b".to_owned(), entry: EntryId::from_random(7) });
     office.audited(read(other(2)));
@@ -195,7 +196,7 @@ pub fn keeps_an_audit_log(engine: &mut dyn Engine) {
         office.audited(read(tree));
     }
     assert_eq!(office.told(other(2), Stream::Guests), (1, vec!["Read a/b Done 1".to_owned(); 2]));
-    // Several by one command, as their gateways' requests come.
+    // One command records the reads of several gateway requests.
     let read =
         |n| ReadBy { by: TOKEN, request: Some(n), path: format!("c/{n}"), entry: EntryId::from_random(8) };
     let reads = vec![read(1), ReadBy { by: TokenHash([9; 32]), ..read(2) }, read(3)];
@@ -209,7 +210,7 @@ pub fn keeps_an_audit_log(engine: &mut dyn Engine) {
     let of_guests = office.log().into_keys().filter(|chain| chain.stream == Stream::Guests).count();
     assert_eq!(of_guests, 1, "nobody is told of himself, nor are those who are gone");
 
-    // However many are refused, so many records there are.
+    // The number of denial records is bounded, however many denials there are.
     for n in 1..=10 {
         office.refuse(None, n, 3);
     }

@@ -1,4 +1,4 @@
-//! Tenants that are charged, on whatever engine: what each has used, and who pays for what.
+//! Engine conformance tests for usage metering and charging.
 
 use hay_common::charging::Charging;
 
@@ -26,12 +26,13 @@ fn how(market: &Market<'_>) -> ChargingRow {
     view(market.engine, |rows| state(rows).unwrap())
 }
 
-/// Says how tenants are charged.
+/// Sets the charging mode.
 pub fn charge(market: &mut Market<'_>, mode: Charging) {
     market.administer(Change::SetCharging { mode }).unwrap();
 }
 
-/// Does what the background does, in the smallest steps: of so many references, and for one tenant at a time.
+/// Does the work of the metering job in the smallest steps: pages of `max` references, and one tenant per
+/// command.
 pub fn keep_accounts(market: &mut Market<'_>, max: usize) {
     loop {
         let ChargingRow { mode: by, mut at, .. } = how(market);
@@ -71,25 +72,25 @@ pub fn keep_accounts(market: &mut Market<'_>, max: usize) {
     assert_eq!(view(market.engine, |rows| behind(rows, None, 9).unwrap()).0, [], "all meters have run");
 }
 
-/// Moves the log time on, as far as it goes in one step.
+/// Advances log time by `ms`, limited to one step.
 pub fn tick(market: &mut Market<'_>, ms: u64) {
     market.wall_ms += ms.min(LOG_TIME_JUMP_MAX.as_millis() as u64);
     assert!(matches!(market.op(Op::Tick), Reply::Ticked { behind_ms: 0, .. }));
 }
 
-/// Removes all that waits to be, while the log time stands still.
+/// Completes all pending cleanup without advancing log time.
 pub fn clear(market: &mut Market<'_>) {
     while [Op::Drain, Op::ClearTenants].map(|op| swept(market.op(op))) != [0, 0] {}
     audit(market.engine);
 }
 
-/// What each tenant pays for, by its meter; `None`: for its own files.
+/// Each tenant's chargeable bytes according to its meter. `None` means that it pays for its own files.
 pub fn paid(market: &Market<'_>) -> BTreeMap<TenantId, Option<u64>> {
     let usage = rows_of::<UsageRow>(&dump(market.engine), Family::Usage);
     usage.into_iter().filter_map(|(key, row)| Some((tenant_in(&key), row.meter?.paid))).collect()
 }
 
-/// What tenant `n` is told of itself, from one day on.
+/// The usage report of tenant `n`, from the day of `from_ms` onwards.
 pub fn told(market: &Market<'_>, n: u8, from_ms: u64) -> UsageReport {
     let period = Period { tenant: Some(of(n)), from_ms, to_ms: market.wall_ms };
     view(market.engine, |rows| code(report(rows, &TOKEN, period))).unwrap()
@@ -115,12 +116,12 @@ fn shared(
     }
 }
 
-/// All that an engine has to do for it.
+/// Runs the charging conformance tests on an engine.
 pub fn tenants_are_charged(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 3);
     let begun_ms = market.wall_ms;
     for n in 1..=3 {
-        // The same content, by a copy of its own each.
+        // Each tenant stores its own copy of the same content.
         market.wall_ms += 10;
         market.put(n, "same", with_copy(7, 100 + u128::from(n)));
     }
@@ -136,7 +137,7 @@ pub fn tenants_are_charged(engine: &mut dyn Engine) {
     assert_eq!(paid(&market)[&of(1)], None, "until it is reckoned all is as before");
     assert_eq!(pays(&mut market), [Some(107), Some(0), Some(108)]);
 
-    // Whoever looks knows it, and nobody else.
+    // Only an administrator can see who has a content.
     let who = view(market.engine, |rows| code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
     let refs: Vec<_> = who.tenants.iter().map(|t| (t.name.clone().unwrap(), t.references, t.pays)).collect();
     assert_eq!(refs, [("t1".into(), 1, 107), ("t2".into(), 1, 0), ("t3".into(), 2, 0)]);
@@ -146,7 +147,7 @@ pub fn tenants_are_charged(engine: &mut dyn Engine) {
     let nobodys = view(market.engine, |rows| code(content(rows, &TOKEN, &chunk(99).hash)));
     assert_eq!(nobodys, Err(ErrorCode::NotFound));
 
-    // One copy or several: it is the same content.
+    // Merging copies does not change the charges.
     let merge = Merge { hash: chunk(7).hash, winner: copy(102).id, loser: copy(101).id, max: 9 };
     assert_eq!(swept(market.op(Op::Merge(merge))), 1);
     market.engine.restart(true);
@@ -159,7 +160,7 @@ pub fn tenants_are_charged(engine: &mut dyn Engine) {
     charge(&mut market, Charging::Split);
     assert_eq!(pays(&mut market), [Some(35), Some(36), Some(36 + 108)]);
 
-    // Until midnight and beyond, to the millisecond.
+    // Metering is exact to the millisecond across midnight.
     tick(&mut market, 0);
     let day_ms = begun_ms - begun_ms % DAY_MS;
     while market.wall_ms < day_ms + DAY_MS + 60_000 {
@@ -185,7 +186,7 @@ pub fn tenants_are_charged(engine: &mut dyn Engine) {
     let own = Period { tenant: None, ..others };
     assert_eq!(view(market.engine, |rows| code(report(rows, &token(3), own))).unwrap().days, days);
 
-    // What comes by a share is noted for both, as long as the importer has it.
+    // An imported content is indexed for both tenants as long as the importer has it.
     let for_second = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("own", 1) };
     market.share(3, for_second).unwrap();
     market.import(2, 1, "theirs").unwrap();
@@ -201,7 +202,7 @@ pub fn tenants_are_charged(engine: &mut dyn Engine) {
     market.act(2, delete("theirs", false)).unwrap();
     assert!(shared(&market, 2, Side::From, None).is_empty() && shared(&market, 3, Side::To, None).is_empty());
 
-    // A tenant that ends leaves its bill, for as long as days are kept.
+    // A deleted tenant's usage records remain for the retention period.
     market.administer(Change::DeleteTenant { tenant: of(3) }).unwrap();
     clear(&mut market);
     let left = told(&market, 3, begun_ms);

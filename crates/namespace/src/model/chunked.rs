@@ -1,4 +1,5 @@
-//! Directories in which files are cut where their content says so, on whatever engine; and uploads that become such files.
+//! Engine conformance tests for content-defined chunking policies, and for uploads that are rechunked at
+//! completion.
 
 use hay_common::chunking::Chunking;
 use hay_common::ids::UploadId;
@@ -22,14 +23,14 @@ impl Market<'_> {
         self.administer(Change::Chunking(wanted)).map(drop)
     }
 
-    /// How a file of tenant `n` is to be cut, as its put is told.
+    /// The chunking policy that `check_put` returns for a file of tenant `n`.
     fn is_cut(&self, n: u8, path: &str, size: Option<u64>) -> Chunking {
         let (wanted, coming) = (put(path, NewContent::Empty), Coming { known: None, size });
         view(self.engine, |rows| code(check_put(rows, &token(n), &wanted, coming, None))).unwrap().chunking
     }
 }
 
-/// All that an engine has to do for it.
+/// Runs the chunking conformance tests on an engine.
 pub fn files_are_cut(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 2);
     the_nearest_directory_says_how(&mut market);
@@ -50,7 +51,7 @@ fn the_nearest_directory_says_how(market: &mut Market<'_>) {
     let at = |market: &Market<'_>, path| market.is_cut(1, path, None);
     assert_eq!((at(market, "x"), at(market, "a/b/x")), (Chunking::Content, Chunking::Fixed));
     assert_eq!(market.is_cut(2, "x", None), Chunking::Fixed, "it is another's tree");
-    // One that is a single chunk however it is cut costs no look.
+    // A file that is one chunk under any policy needs no lookup.
     let least = CUT_BYTES_MIN as u64;
     assert_eq!(market.is_cut(1, "x", Some(least)), Chunking::Fixed);
     assert_eq!(market.is_cut(1, "x", Some(least + 1)), Chunking::Content);
@@ -76,7 +77,7 @@ fn the_nearest_directory_says_how(market: &mut Market<'_>) {
     market.act(1, delete("moved/", true)).unwrap();
     assert_eq!(at(market, "moved/b/x"), Chunking::Content, "nothing is said of what takes its place");
 
-    // It ends with the tenant.
+    // The policies are removed with the tenant.
     let rows = |market: &Market<'_>| dump(market.engine).range(keys::all(Family::Chunking)).count();
     assert_eq!(rows(market), 1);
     market.administer(Change::DeleteTenant { tenant: of(1) }).unwrap();
@@ -104,7 +105,7 @@ fn what_came_appears_in_other_chunks(market: &mut Market<'_>) {
     let take = TakeChunks { upload, offset: 0, behind: Some(0), chunks: Arrived::Here(came) };
     act(market, Uploading::Take(take)).unwrap();
 
-    // The second has the tenant already.
+    // The tenant already has the second chunk.
     let chunks = [part(61, CHUNK / 2), part(52, CHUNK), part(62, CHUNK / 2)];
     let manifest = ManifestId::from_random(0x52);
     let stored = [one((10, chunks[0])), ChunkRef { chunk: chunks[1], new_copy: None }, one((11, chunks[2]))];
@@ -118,7 +119,7 @@ fn what_came_appears_in_other_chunks(market: &mut Market<'_>) {
         Uploading::CompleteCut(CompleteCut { upload, path, seen, content, note })
     };
     let complete = |seen, size| complete_with(seen, content(size));
-    // One chunk, which was stored for the command alone.
+    // A single chunk that was stored only for this command.
     let only = |n: usize| NewContent::Chunk(one((n, part(63, 5))));
     let queued = |market: &Market<'_>| market.counters().delete_queue;
     let stale = Seen { replaced: 1, ..seen };

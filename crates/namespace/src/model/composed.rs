@@ -1,4 +1,5 @@
-//! Files that are made of others, on whatever engine: what they have in common, and who may make them.
+//! Engine conformance tests for server-side copies: what they share with their sources, and who may create
+//! them.
 
 use hay_common::limits::COMPOSED_PARTS_MAX;
 use hay_permissions::Relation;
@@ -7,7 +8,7 @@ use super::linked::{grant, revoke};
 use super::market::{Market, code, of, share_of, token};
 use super::*;
 
-/// The command that copies a file of the caller's own tree, as it is now.
+/// Builds the command that copies the current version of a file in the caller's own tree.
 pub fn copy_of(rows: &dyn Rows, token: TokenHash, from: &str, file: PutFile) -> Compose {
     let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
     let (entry, chunks) = code(query::resolve(rows, &token, from, wanted)).unwrap();
@@ -26,7 +27,7 @@ pub fn copy_of(rows: &dyn Rows, token: TokenHash, from: &str, file: PutFile) -> 
 
 impl Market<'_> {
     fn copy_of(&self, n: u8, from: &str, to: &str) -> Compose {
-        // Ids are never used again.
+        // Ids are never reused.
         let id = to.bytes().fold(u128::from(n), |id, byte| id.wrapping_mul(257) + u128::from(byte));
         let file = PutFile { entry_id: EntryId::from_random(id << 30), ..put(to, NewContent::Empty) };
         view(self.engine, |rows| copy_of(rows, token(n), from, file.clone()))
@@ -37,7 +38,8 @@ impl Market<'_> {
         self.act(n, Action::Compose(compose)).map(drop)
     }
 
-    /// A new list of the chunks that a file of tenant `n` has, and what makes a file of it.
+    /// Creates a new manifest with the chunks of a file of tenant `n`, and returns the command that publishes
+    /// it.
     fn listed_anew(&mut self, n: u8, from: &str, to: &str) -> Compose {
         let wanted = WantedChunks { count: 64, ..WantedChunks::default() };
         let (entry, chunks) =
@@ -60,7 +62,7 @@ impl Market<'_> {
     }
 }
 
-/// All that an engine has to do for it.
+/// Runs the server-side copy conformance tests on an engine.
 pub fn files_are_made_of_others(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 3);
     copies_have_their_list_in_common(&mut market);
@@ -80,7 +82,7 @@ fn copies_have_their_list_in_common(market: &mut Market<'_>) {
     assert_eq!(after.manifests_published, before.manifests_published);
     market.copy(1, "small", "copies/small").unwrap();
     market.copy(1, "empty", "copies/empty").unwrap();
-    // Onto itself, and over a copy of itself.
+    // Copy a file onto itself, and onto a copy of itself.
     market.copy(1, "large", "large").unwrap();
     market.copy(1, "copies/large", "large").unwrap();
     let large = market.reads(1, "large").unwrap();
@@ -107,7 +109,7 @@ fn what_was_changed_is_not_copied(market: &mut Market<'_>) {
     market.put(1, "a", with_copy(2, 1_002));
     assert_eq!(market.act(1, Action::Compose(before.clone())), Err(ErrorCode::SourceChanged));
     assert_eq!(market.act(1, Action::Compose(once)), Ok(done), "the answer was lost, and is told again");
-    // The same content in another file that has taken the name.
+    // A different file with the same content now has the name.
     market.act(1, delete("a", false)).unwrap();
     assert_eq!(market.act(1, Action::Compose(before.clone())), Err(ErrorCode::SourceChanged));
     market.put(1, "a", without_copy(1));
@@ -121,14 +123,14 @@ fn whoever_may_not_read_copies_nothing(market: &mut Market<'_>) {
     market.put(1, "theirs/f", with_copy(3, 1_003));
     let mut taken = market.copy_of(1, "theirs/f", "mine");
     taken.of[0].tree = Some(of(1));
-    // Its bytes came another way: a hash is no reason to have them.
+    // The bytes were uploaded separately: knowing a hash gives no access to them.
     taken.file.content = with_copy(3, 2_003);
     let take = |market: &mut Market<'_>| market.act(2, Action::Compose(taken.clone())).map(drop);
     assert_eq!(take(market), Err(ErrorCode::NotFound));
     market.act(1, grant("theirs", 2, Relation::VIEWER)).unwrap();
     assert_eq!(take(market), Ok(()));
     assert_eq!(market.reads(2, "mine"), Ok(vec![copy(2_003).id]));
-    // Who sees it does not store there.
+    // A viewer cannot write there.
     let mut there = market.copy_of(1, "theirs/f", "theirs/g");
     there.of[0].tree = Some(of(1));
     assert_eq!(market.act_in(2, 1, Action::Compose(there.clone())), Err(ErrorCode::Forbidden));
@@ -156,7 +158,7 @@ fn copies_go_with_the_share_of_their_original(market: &mut Market<'_>) {
     let mut both = market.copy_of(2, "in/small", "both");
     both.of.push(market.copy_of(2, "other", "both").of.remove(0));
     assert_eq!(market.act(2, Action::Compose(both)), Err(ErrorCode::Forbidden), "which share counts?");
-    // Not even into a tree that lets him in.
+    // An imported file cannot be copied out, even into a tree that the caller may write to.
     market.act(3, grant("", 2, Relation::EDITOR)).unwrap();
     let mut out = market.copy_of(2, "in/small", "out");
     out.file.content = with_copy(14, 2_014);

@@ -1,4 +1,5 @@
-//! Tenants whose contents are encrypted, on whatever engine: what has to come how, and what opens it, until its tenant is gone and after.
+//! Engine conformance tests for encryption: policy enforcement, and decryption keys before and after a tenant
+//! is deleted.
 
 use hay_common::encryption::{Encryption, Lock, Seal, WrappedKey};
 use hay_common::ids::{DomainKeyId, NeedleKey, UploadId};
@@ -26,19 +27,20 @@ pub fn key(n: u8) -> WrappedKey {
     WrappedKey { id, master: "old".to_owned(), secret: vec![n; 3] }
 }
 
-/// A copy that is sealed with the secret of `key(n)`.
+/// A copy encrypted with the secret `key(n)`.
 fn sealed_copy(id: u128, encryption: Encryption, n: u8) -> Copy {
     let seal = Seal { key: key(n).id, needle: NeedleKey((u128::from(n) << 100) | (id / 100)) };
     Copy { codec: Codec::PLAIN.sealed(encryption, seal), ..copy(id) }
 }
 
-/// Content `n` by such a copy.
+/// Content `n` with a new encrypted copy.
 pub fn sealed(n: u64, (id, encryption, by): (u128, Encryption, u8)) -> NewContent {
     let new_copy = Some(sealed_copy(id, encryption, by));
     NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy })
 }
 
-/// Checks that there is a key for whatever somebody may read, that none is left of what nobody reads, and that each needle is named.
+/// Checks that every readable content has a key, that no unneeded key remains, and that every encrypted
+/// needle is indexed.
 pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
     let secret = |id| all.get(&domain_key(id)).map(|row| DomainKeyRow::decode(row).unwrap());
     let mut needles: BTreeSet<_> =
@@ -103,13 +105,13 @@ impl Market<'_> {
     }
 
     pub fn try_put(&mut self, n: u8, path: &str, content: NewContent) -> Result<(), ErrorCode> {
-        // Ids are never used again.
+        // Ids are never reused.
         let id = path.bytes().fold(u128::from(n), |id, byte| id.wrapping_mul(257) + u128::from(byte));
         let entry_id = EntryId::from_random(id);
         self.act(n, Action::PutFile(PutFile { entry_id, ..put(path, content) })).map(drop)
     }
 
-    /// The copy of a file of tenant `n`, and what opens it.
+    /// The copy of a file of tenant `n`, and the keys that decrypt it.
     fn opens(&self, n: u8, path: &str) -> (CopyId, Option<Lock>) {
         let wanted = WantedChunks { count: 9, ..WantedChunks::default() };
         let (_, chunks) =
@@ -128,7 +130,7 @@ fn with(key: WrappedKey) -> Option<Lock> {
     Some(Lock { key, content_key: Vec::new() })
 }
 
-/// All that an engine has to do for it.
+/// Runs the encryption conformance tests on an engine.
 pub fn tenants_encrypt(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 5);
     needles_go_after_their_secret(&mut market);
@@ -139,7 +141,7 @@ pub fn tenants_encrypt(engine: &mut dyn Engine) {
     a_tenant_ends_with_its_secret(&mut market);
 }
 
-/// Nothing else is encrypted yet: when the tenant is gone there is no secret at all.
+/// Nothing else is encrypted yet, so no secret at all remains once the tenant is deleted.
 fn needles_go_after_their_secret(market: &mut Market<'_>) {
     market.keep_so(5, "", Some(Encryption::Tenant), Some(key(5))).unwrap();
     market.try_put(5, "gone", sealed(51, (5100, Encryption::Tenant, 5))).unwrap();
@@ -162,7 +164,7 @@ fn a_tenants_contents_come_sealed(market: &mut Market<'_>) {
     assert_eq!(market.keep_so(1, "", tenants, Some(key(1))), Ok(Answer::Done));
     assert_eq!(market.keep_so(1, "", tenants, Some(key(9))), Ok(Answer::Done), "it has a secret");
 
-    // In the clear nothing comes any more, and what is there is not good enough.
+    // Plaintext writes are now refused, and existing plaintext copies cannot be used for deduplication.
     assert_eq!(market.opens(1, "before"), (copy(100).id, None));
     assert_eq!(market.try_put(1, "plain", with_copy(2, 200)), Err(ErrorCode::Overloaded));
     let weaker = sealed(2, (201, Encryption::Content, 1));
@@ -182,7 +184,7 @@ fn a_tenants_contents_come_sealed(market: &mut Market<'_>) {
     let wanted = Some((Encryption::Tenant, key(1).id));
     assert_eq!(found(market, Some("again")), (vec![false, false], wanted));
 
-    // The row moves to what is encrypted, also for files that were there before.
+    // The tenant's row switches to the encrypted copy, for existing files too.
     market.try_put(1, "again", sealed(1, (101, Encryption::Tenant, 1))).unwrap();
     for path in ["before", "again"] {
         assert_eq!(market.opens(1, path), (copy(101).id, with(key(1))), "{path}");
@@ -211,7 +213,8 @@ fn directories_differ(market: &mut Market<'_>) {
             idempotency: None,
         })
     };
-    // What is said goes with the directory, and with what is above it. Of what takes its place nothing is said.
+    // A policy follows a rename of its directory or of an ancestor. A new directory at the old path has no
+    // policy.
     market.act(1, rename("d/", "moved/")).unwrap();
     market.try_put(1, "moved/pub/more", with_copy(13, 1300)).unwrap();
     market.sweep();
@@ -226,7 +229,7 @@ fn directories_differ(market: &mut Market<'_>) {
     assert_eq!(said(market), [("t1".to_owned(), 1)]);
 }
 
-/// Files of several chunks, some of which came before it was said that they are to be encrypted.
+/// Covers multi-chunk files of which some chunks arrived before the policy was set.
 fn what_began_before_is_secret_or_refused(market: &mut Market<'_>) {
     let chunks = cut(41, 2 * u64::from(CHUNK));
     let plain = |nth: usize| ChunkRef { chunk: chunks[nth], new_copy: Some(copy(4100 + nth as u128)) };
@@ -282,7 +285,7 @@ fn what_began_before_is_secret_or_refused(market: &mut Market<'_>) {
     assert_eq!(go_on(market, complete), Err(ErrorCode::UploadIncomplete));
     let abort = Uploading::Abort { upload: UploadId::from_random(upload), begun_by: None };
     go_on(market, abort).unwrap();
-    // Sent again all of it is secret.
+    // When the file is resent, all of it is encrypted.
     (0..2).for_each(|nth| add(market, wholly, nth, secret(nth)));
     market.try_put(4, "late/large", file(wholly)).unwrap();
 }
@@ -291,7 +294,7 @@ fn equal_contents_share_a_copy(market: &mut Market<'_>) {
     let contents = Some(Encryption::Content);
     market.keep_so(2, "", contents, Some(key(5))).unwrap();
     market.keep_so(3, "", contents, Some(key(6))).unwrap();
-    // Both have the cluster's secret, and what is sealed with it is the same.
+    // Both tenants use the cluster's secret, so their ciphertexts are equal.
     market.try_put(2, "same", sealed(21, (2100, Encryption::Content, 5))).unwrap();
     assert_eq!(
         market.try_put(3, "same", sealed(21, (2109, Encryption::Content, 6))),
@@ -325,7 +328,7 @@ fn a_tenant_ends_with_its_secret(market: &mut Market<'_>) {
         market.import(n, 1, "got").unwrap();
         assert_eq!(market.opens(n, "got/it"), (copy(3100).id, with(key(1))), "no byte moves");
     }
-    // From who has it by an import others have it, too.
+    // An importer can share the content onward.
     market.share(3, CreateShare { keep: true, ..share_of("got/", 2) }).unwrap();
 
     market.administer(Change::DeleteTenant { tenant: of(1) }).unwrap();
@@ -339,7 +342,7 @@ fn a_tenant_ends_with_its_secret(market: &mut Market<'_>) {
     };
     let found = left(market);
     assert_eq!(found.iter().map(|one| one.tenant).collect::<BTreeSet<_>>(), [of(2), of(3)].into());
-    // Gateways make it open with the secrets of those who have it.
+    // Gateways rewrap the content key with the importers' own secrets.
     let reopen = |n: u8, by: u8| Reopened {
         tenant: of(n),
         hash: chunk(31).hash,
@@ -366,10 +369,11 @@ fn a_tenant_ends_with_its_secret(market: &mut Market<'_>) {
     assert!(known(market).contains_key(&key(1).id), "somebody reads with it");
     let done = KeepKeys { made: vec![(of(3), key(8))], reopened: vec![reopen(3, 8)], ..nothing.clone() };
     assert_eq!(market.keep_keys(done), 2);
-    // Now nobody can open what only the deleted tenant had.
+    // Contents that only the deleted tenant had can no longer be decrypted.
     assert!(!known(market).contains_key(&key(1).id) && left(market).is_empty());
 
-    // Who has it from an importer reads with that one's secret, which stays as long as he needs it.
+    // A tenant that imports from an importer uses that importer's secret, which stays as long as it is
+    // needed.
     market.import(4, 2, "third").unwrap();
     let as_third = Some(Lock { key: key(8), content_key: vec![3] });
     assert_eq!(market.opens(4, "third/it").1, as_third);
@@ -379,7 +383,7 @@ fn a_tenant_ends_with_its_secret(market: &mut Market<'_>) {
     market.act(4, delete("third/", true)).unwrap();
     assert!(!known(market).contains_key(&key(8).id), "the last one has let go");
 
-    // Another master key.
+    // Rotate the master key.
     let new = WrappedKey { master: "new".to_owned(), secret: vec![1], ..key(7) };
     let rewrap = |before: &str| Rewrapped { before: before.to_owned(), key: new.clone() };
     let done = KeepKeys { rewrapped: vec![rewrap("other")], ..nothing.clone() };

@@ -1,4 +1,5 @@
-//! Large files that have leaves in common, on whatever engine: what is read and counted after each step.
+//! Engine conformance tests for shared manifest leaves. Reads and reference counts are checked after each
+//! step.
 
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
 
@@ -7,11 +8,11 @@ use super::*;
 use crate::leaves::next_to_fold;
 use crate::schema::leaves::{FoldingRow, Part, folded_next, leaf_id};
 
-/// So many leaves differ from each other.
+/// Number of distinct leaves.
 const LEAVES: u64 = 3;
 const FILES: u64 = 4;
 
-/// Checks that every list that is to be folded is a file's, and every leaf what its name says.
+/// Checks that every manifest queued for folding is published, and that every leaf's id matches its chunks.
 pub fn audit_leaves(all: &MemoryRows) {
     let state = |tenant, id| {
         let row = all.get(&keys::manifest(tenant, id))?;
@@ -34,12 +35,12 @@ pub fn audit_leaves(all: &MemoryRows) {
     }
 }
 
-/// The contents of leaf number `n`: few, so that many rows can be looked through after each step.
+/// The contents of leaf `n`. Few are distinct, so that scanning all rows after each step stays cheap.
 fn leaf(n: u64) -> impl Iterator<Item = u64> {
     (0..MANIFEST_FANOUT as u64).map(move |nth| 10 * n + nth % 7)
 }
 
-/// A file by its leaves, and how many chunks follow on the last.
+/// A file, described by its leaves and the number of chunks after the last leaf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct File {
     leaves: Vec<u64>,
@@ -53,7 +54,7 @@ impl File {
     }
 }
 
-/// Tenants with large files.
+/// A test driver for tenants with large files.
 struct Forest<'e> {
     market: Market<'e>,
     rng: StdRng,
@@ -68,7 +69,7 @@ impl<'e> Forest<'e> {
         Self { market, rng, ids: 0, last: None, files: BTreeMap::new() }
     }
 
-    /// Stores a file, whose chunks come so many at a time.
+    /// Stores a file in batches of `at_once` chunks.
     fn store(&mut self, n: u8, path: &str, file: File, at_once: usize) {
         self.ids += 1;
         let id = ManifestId::from_random(self.ids << 70);
@@ -105,7 +106,7 @@ impl<'e> Forest<'e> {
         self.files.remove(&(n, path.to_owned()));
     }
 
-    /// Folds one leaf of the next file. Says whether there was any.
+    /// Folds one leaf of the next file. Returns whether there was a file to fold.
     fn fold(&mut self) -> bool {
         let last = self.last;
         let next = view(self.market.engine, |rows| next_to_fold(rows, last).unwrap());
@@ -132,7 +133,7 @@ impl<'e> Forest<'e> {
         while matches!(self.market.op(Op::Drain), Reply::Swept { more: true, .. }) {}
     }
 
-    /// Reads each file at some places, and where leaves meet.
+    /// Reads each file at several offsets, including a leaf boundary.
     fn check(&mut self) {
         self.market.counters();
         for ((n, path), file) in &self.files {
@@ -153,7 +154,8 @@ impl<'e> Forest<'e> {
         }
     }
 
-    /// What tenants have of contents when all is folded: each leaf once, and what follows on the last ones.
+    /// The expected reference count once everything is folded: each distinct leaf once per tenant, plus the
+    /// files' tails.
     fn references(&self) -> u64 {
         let leaves: BTreeSet<_> = self
             .files
@@ -164,7 +166,7 @@ impl<'e> Forest<'e> {
         (leaves.len() * MANIFEST_FANOUT) as u64 + tails
     }
 
-    /// All is folded, and then all goes.
+    /// Folds everything, then deletes everything.
     fn finish(&mut self) {
         self.drain();
         self.fold_all();
@@ -180,7 +182,8 @@ impl<'e> Forest<'e> {
     }
 }
 
-/// Random histories of large files: whatever stands between two steps of folding, files are read as ever, and no count is wrong.
+/// Random histories of large files. Whatever happens between folding steps, reads and reference counts stay
+/// correct.
 pub fn large_files_fold(engine: &mut dyn Engine, seed: u64, steps: usize) {
     let mut forest = Forest::new(engine, seed);
     for _ in 0..steps {
@@ -206,14 +209,15 @@ pub fn large_files_fold(engine: &mut dyn Engine, seed: u64, steps: usize) {
     forest.finish();
 }
 
-/// A file that came by a share has leaves in common with one that is the tenant's own: either goes its own way.
+/// An imported file shares leaves with one of the tenant's own files. Revoking or deleting one does not
+/// affect the other.
 pub fn shared_leaves_are_taken_back(engine: &mut dyn Engine) {
     let mut forest = Forest::new(engine, 7);
     let file = File { leaves: vec![0, 1], tail: 70 };
     forest.store(1, "theirs", file.clone(), 50);
     forest.store(2, "own", file, REFS_PER_ROW_MAX);
     forest.market.share(1, share_of("theirs", 1)).unwrap();
-    // Its owner's list is folded while it is imported.
+    // The owner's manifest is folded during the import.
     let (import, _, mut more) = forest.market.import_by(2, 1, "came", (None, 300)).unwrap();
     while more {
         forest.fold();
@@ -230,12 +234,12 @@ pub fn shared_leaves_are_taken_back(engine: &mut dyn Engine) {
     forest.remove(2, "own");
     forest.drain();
     assert_eq!(forest.market.reads(2, "came"), Err(ErrorCode::ShareWithdrawn), "nothing else opens it");
-    // Nor does the leaf, by itself.
+    // The leaf cannot be read directly either.
     let leaf = leaf_id(&content_hash(&leaf(0).map(chunk).collect::<Vec<_>>()));
     let look = |rows: &dyn Rows| code(query::read_manifest(rows, &token(2), leaf, 0, 1));
     assert_eq!(view(forest.market.engine, look), Err(ErrorCode::NotFound));
     forest.market.act(2, delete("came", false)).unwrap();
-    // Nor does anything stay of a tenant that goes while his list is folded.
+    // Nothing remains of a tenant that is deleted while its manifest is being folded.
     forest.store(2, "last", File { leaves: vec![0, 0, 1], tail: 1 }, REFS_PER_ROW_MAX);
     assert!(forest.fold() && forest.fold());
     forest.market.administer(Change::DeleteTenant { tenant: of(2) }).unwrap();

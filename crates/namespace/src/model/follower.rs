@@ -1,13 +1,13 @@
-//! Whoever follows a tree by its feed alone, and has to have the same tree at every moment.
+//! A test client that mirrors a tree from its change feed alone. The mirror must always equal the tree.
 
 use super::*;
 use crate::apply::Refusal;
 use crate::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, changes};
 
-/// What is known of an entry: its id, and of a file its content.
+/// An entry's id and, for a file, its content.
 type Known = (EntryId, Option<FileSummary>);
 
-/// A tree as it was at some place of the feed.
+/// A mirror of a tree as of some feed position.
 #[derive(Clone)]
 pub struct Follower {
     token: TokenHash,
@@ -15,7 +15,7 @@ pub struct Follower {
     at: ChangeCursor,
 }
 
-/// The tree as it stands in the rows.
+/// Lists the tree from the rows.
 fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, Known> {
     let query = ListQuery { recursive: true, limit: 10_000, ..ListQuery::default() };
     let (entries, more) = query::list(rows, token, &query).unwrap();
@@ -40,7 +40,7 @@ pub fn page(
 }
 
 impl Follower {
-    /// Lists the tree, and follows it from then on.
+    /// Lists the tree and starts following it.
     pub fn begin(engine: &dyn Engine, token: TokenHash) -> Self {
         view(engine, |rows| {
             let now = page(rows, &token, Since::Now, "", 1).unwrap();
@@ -49,10 +49,10 @@ impl Follower {
         })
     }
 
-    /// Goes on to the newest change, in pages of `limit`.
+    /// Applies all changes up to the newest, in pages of `limit`.
     ///
     /// # Errors
-    /// `changes_gone` where it was away for too long.
+    /// `changes_gone` if the cursor has expired.
     pub fn catch_up(&mut self, engine: &dyn Engine, limit: usize) -> Result<(), ErrorCode> {
         loop {
             let since = Since::Cursor(self.at);
@@ -70,7 +70,7 @@ impl Follower {
         }
     }
 
-    /// Whether it has the tree as it is.
+    /// Asserts that the mirror equals the tree.
     pub fn check(&self, engine: &dyn Engine) {
         let now = view(engine, |rows| tree(rows, &self.token));
         assert_eq!(self.tree, now, "what the feed tells, and what is there");
@@ -106,7 +106,7 @@ impl Follower {
     }
 }
 
-/// Checks that every feed is whole, and that the rest will be forgotten in its time.
+/// Checks that every feed has no gaps, and that its oldest record is queued for expiry.
 pub fn audit_feeds(all: &MemoryRows) {
     let mut kept: BTreeMap<TenantId, Vec<(u64, u64)>> = BTreeMap::new();
     for (key, row) in rows_of::<ChangeRow>(all, Family::Change) {

@@ -1,27 +1,27 @@
-//! Random histories, every answer of which a simple reference predicts.
+//! Random command histories, with every reply checked against a simple reference model.
 
 use super::follower::Follower;
 use super::*;
 use crate::limits::DRAIN_BATCH_MAX;
 use crate::moves::pending;
 
-/// The reference: maps, and rules written a second time.
+/// The reference model: an independent implementation of the rules over plain maps.
 #[derive(Default, Clone)]
 struct Reference {
     files: BTreeMap<String, Vec<Chunk>>,
     directories: BTreeSet<String>,
-    /// What else holds contents: unpublished uploads, and what waits to be drained.
+    /// Besides files, unpublished manifests and chunks waiting to be drained also hold references.
     unpublished: BTreeMap<ManifestId, Vec<Chunk>>,
     manifest_of: BTreeMap<String, ManifestId>,
     draining: Vec<Chunk>,
-    /// Renames whose rows are still being carried over: the old name and the new.
+    /// Pending renames, as (old path, new path).
     under_way: Vec<(String, String)>,
     quota: Quota,
-    /// The copy that is used of each content that is owned, and whether it was reported damaged.
+    /// The copy in use for each owned content, and whether it was reported damaged.
     copies: BTreeMap<ContentHash, (CopyId, bool)>,
-    /// Copies that nothing can newly rely on: damaged or condemned.
+    /// Copies that cannot gain a reference: damaged or marked for deletion.
     unusable: BTreeSet<CopyId>,
-    /// Copies that came with their bytes and were not packed, and how many bytes. Some are used no more.
+    /// Staged copies that have not been packed, with their sizes. Some are no longer in use.
     staged: BTreeMap<CopyId, u64>,
 }
 
@@ -30,7 +30,7 @@ type Predicted = Result<(), ErrorCode>;
 impl Reference {
     fn owned(&self) -> BTreeMap<ContentHash, u64> {
         let mut owned = BTreeMap::new();
-        // A list that several files have is one.
+        // A manifest that several files share counts once.
         let mut seen = BTreeSet::new();
         let is_first = |path: &String| self.manifest_of.get(path).is_none_or(|id| seen.insert(*id));
         let files: Vec<_> = self.files.keys().map(is_first).zip(self.files.values()).collect();
@@ -40,7 +40,7 @@ impl Reference {
         owned
     }
 
-    /// Whether a chunk can be counted on; notes which copy is used from now on.
+    /// Predicts whether a chunk can be referenced, and records the copy in use afterwards.
     fn hold(&mut self, wanted: &ChunkRef) -> Predicted {
         match (self.copies.get(&wanted.chunk.hash), wanted.new_copy) {
             (Some((_, false)), _) => Ok(()),
@@ -67,7 +67,7 @@ impl Reference {
         self.put(&PutFile { content, ..put.file.clone() })
     }
 
-    /// Forgets the copies of what nothing counts on any more.
+    /// Drops the copies of unreferenced contents.
     fn forget(&mut self) {
         let owned = self.owned();
         self.copies.retain(|hash, _| owned.contains_key(hash));
@@ -132,7 +132,7 @@ impl Reference {
         self.drop_content(old);
     }
 
-    /// The last file that has a list gives it up.
+    /// A manifest is drained when its last file goes.
     fn drop_content(&mut self, (chunks, manifest): (Option<Vec<Chunk>>, Option<ManifestId>)) {
         if manifest.is_some_and(|id| self.manifest_of.values().all(|other| *other != id)) {
             self.draining.extend(chunks.unwrap_or_default());
@@ -184,7 +184,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Whether something may be made at a path.
+    /// Whether an entry may be created at a path, given the pending renames.
     fn name_is_free(&self, path: &str) -> Predicted {
         let taken = self.under_way.iter().any(|(old, _)| path.starts_with(old.as_str()));
         if taken { Err(ErrorCode::Overloaded) } else { Ok(()) }
@@ -254,7 +254,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Bytes, and files and directories, that count.
+    /// The bytes and objects that count against the quota.
     fn usage(&self) -> (u64, u64) {
         let stored = self.files.values().chain(self.unpublished.values()).flatten();
         let objects = self.files.len() + self.directories.len();
@@ -316,7 +316,7 @@ impl Reference {
         }
     }
 
-    /// All entries as a listing of the root shows them.
+    /// All entries, as in a recursive listing of the root.
     fn listing(&self) -> Vec<(String, u64)> {
         let size = |chunks: &Vec<Chunk>| chunks.iter().map(|c| u64::from(c.size)).sum();
         let mut all: Vec<(String, u64)> = self.files.iter().map(|(p, c)| (p.clone(), size(c))).collect();
@@ -326,7 +326,7 @@ impl Reference {
     }
 }
 
-/// One random history. Every answer is predicted by the reference; rows are audited as it goes on.
+/// One random history. The reference model predicts every reply, and the rows are checked along the way.
 pub struct History<'e> {
     engine: &'e mut dyn Engine,
     reference: Reference,
@@ -334,20 +334,20 @@ pub struct History<'e> {
     session: SessionId,
     sequence: u64,
     wall_ms: u64,
-    /// Commands that took effect, with their answers.
+    /// Applied commands with their replies.
     done: Vec<(ClientCommand, Answer)>,
-    /// Puts that were refused with what had been stored for them, and how. Where that is final they are refused again; others may come with the same copies as
-    /// long as their session lives, and be taken.
+    /// Refused puts that supplied new copies, with their errors. A final refusal repeats on retry. Otherwise
+    /// a retry with the same copies may succeed while the session lives.
     refused: Vec<(ClientCommand, ErrorCode)>,
-    /// Copies that another command named than the one that brought them.
+    /// Copies that were named by a command other than the one that supplied them.
     named_again: BTreeSet<CopyId>,
     /// Copies whose needles were deleted.
     deleted: BTreeSet<CopyId>,
-    /// Those who follow the tree, some of them from time to time.
+    /// Feed followers. Some lag behind.
     followers: Vec<Follower>,
-    /// Backups that are kept, and the copies that were used when they were begun.
+    /// Retained backups, with the copies that were in use when each began.
     backups: BTreeMap<BackupId, BTreeSet<CopyId>>,
-    /// Needles that the packer has stored, and said nothing of yet.
+    /// Needles that the packer has stored but not yet reported.
     packed: Vec<Packed>,
 }
 
@@ -402,18 +402,19 @@ impl<'e> History<'e> {
         ChunkRef { chunk, new_copy: copies.then(|| again.unwrap_or_else(|| copy(id))) }
     }
 
-    /// A copy that was named before, in whatever state it is: by naming it again a reference may come back to it.
+    /// Picks a previously named copy in any state. Naming it again may give it a new reference.
     ///
-    /// But none with which a refused put may come again, and no put comes again with this one. The id of a copy is drawn when its needle is stored, for one
-    /// upload, which names it in one command at a time. So nobody else can have used it between the two tries and let go of it: it is there as long as its
-    /// session, in which alone the put can come.
+    /// Excludes copies with which a refused put may be retried, and no put is later retried with the copy
+    /// picked here. In production, a copy id is drawn for one upload, which names it in one command at a
+    /// time. No other command can therefore use and release the copy between two attempts, and it lives as
+    /// long as the put's session.
     fn known_copy(&mut self, hash: &ContentHash) -> Option<Copy> {
         let all = dump(self.engine);
         let of_hash = keys::copy(hash, CopyId::from_random(0))[..33].to_vec();
         let rows: Vec<&Vec<u8>> = all.range(keys::under(of_hash)).map(|(_, row)| row).collect();
         let row = rows.get(self.rng.random_range(0..rows.len().max(1)))?;
         let copy = CopyRow::decode(row).unwrap().copy;
-        // What is staged can't be named.
+        // A command cannot name a staged copy.
         let is_stored = matches!(copy.location, Location::Volume { .. });
         let brings = |command: &ClientCommand| {
             command.action.chunks().iter().any(|chunk| chunk.new_copy.is_some_and(|new| new.id == copy.id))
@@ -530,7 +531,7 @@ impl<'e> History<'e> {
         }
     }
 
-    /// A batch of commands, some of them sent before.
+    /// Applies a batch of commands, some of them retries.
     fn batch(&mut self) {
         let mut proposals = Vec::new();
         let mut expected = Vec::new();
@@ -582,7 +583,7 @@ impl<'e> History<'e> {
         }
     }
 
-    /// A file is copied, or one that was changed since somebody looked at it.
+    /// Copies a file, sometimes from a source that has changed since it was read.
     fn copy(&mut self) {
         let paths: Vec<String> = self.reference.files.keys().cloned().collect();
         let Some(from) = paths.get(self.rng.random_range(0..paths.len().max(1))) else { return };
@@ -602,7 +603,7 @@ impl<'e> History<'e> {
         self.alone(action, predicted);
     }
 
-    /// Somebody goes on with removing a directory, which another may have taken the place of.
+    /// Continues a recursive delete. Another directory may have taken the path in the meantime.
     fn delete_rest(&mut self) {
         let path = self.path(true);
         let there =
@@ -615,7 +616,7 @@ impl<'e> History<'e> {
         self.alone(action, predicted);
     }
 
-    /// One command by itself.
+    /// Applies one command in its own batch.
     fn alone(&mut self, action: Action, predicted: Predicted) {
         self.reference.forget();
         self.sequence += 1;
@@ -631,7 +632,7 @@ impl<'e> History<'e> {
         let op = match self.rng.random_range(0..7) {
             0 => Op::Tick,
             1 => Op::Expire,
-            // Of all that is older than a moment, some.
+            // Expire some of the records older than a random age.
             6 => Op::ForgetChanges {
                 kept_ms: self.rng.random_range(0..400),
                 max: self.rng.random_range(1..30),
@@ -648,7 +649,7 @@ impl<'e> History<'e> {
         self.reference.under_way = under_way.moves.into_iter().map(|m| (m.from, m.to)).collect();
     }
 
-    /// What the collector does, which may be cut off between any two steps, and do each of them twice.
+    /// Simulates the collector, which may crash between any two steps and may repeat a step.
     fn collect(&mut self) {
         let grace_ms = self.rng.random_range(0..200);
         let steps = self.rng.random_range(1..4);
@@ -679,7 +680,8 @@ impl<'e> History<'e> {
         self.reference.unusable = unusable.map(|(_, row)| row.copy.id).collect();
     }
 
-    /// What the packer does: it stores some of the oldest, and says so then or much later, once or twice.
+    /// Simulates the packer. It stores some of the oldest staged contents and reports them now or much later,
+    /// once or twice.
     fn pack(&mut self) {
         let from = self.rng.random_range(0..3);
         for (number, row) in view(self.engine, |rows| staging::oldest(rows, from, 3, 120).unwrap()) {
@@ -710,14 +712,14 @@ impl<'e> History<'e> {
         self.store_backup();
     }
 
-    /// Stores some parts of a backup in volumes, where one is kept.
+    /// Stores some parts of a retained backup in volumes, if there is one.
     fn store_backup(&mut self) {
         let Some((id, needed)) = self.backups.iter_mut().next_back() else { return };
         for number in 0..self.rng.random_range(0..4) {
             let copy = copy(self.rng.random());
             let op = Op::StoreBackupPart { id: *id, number, copy };
             let stored = Proposal { wall_ms: self.wall_ms, op };
-            // Its answer was lost, and it came again.
+            // Simulate a retry after a lost reply.
             let done = self.engine.apply(&[stored.clone(), stored]);
             assert_eq!(done, [Reply::Swept { done: 1, more: false }, Reply::Swept { done: 1, more: false }]);
             needed.insert(copy.id);
@@ -771,7 +773,7 @@ impl<'e> History<'e> {
         });
     }
 
-    /// Whoever applies what the feed tells has the tree, from whatever place he goes on.
+    /// A follower that applies the feed ends up with the tree, from whichever cursor it resumes.
     fn check_followers(&mut self) {
         let at = self.rng.random_range(0..self.followers.len());
         let limit = self.rng.random_range(1..40);
@@ -783,7 +785,7 @@ impl<'e> History<'e> {
                 follower = Follower::begin(self.engine, TOKEN);
             }
         }
-        // Others stay where they are, and go on from there later.
+        // The other followers keep their cursors and resume later.
         if self.followers.len() < 4 { self.followers.push(follower) } else { self.followers[at] = follower }
     }
 
@@ -821,7 +823,7 @@ impl<'e> History<'e> {
         assert_eq!(self.pages(&directory, "", false), direct, "list of {directory:?}");
         let deep: Vec<_> = all.iter().filter(|(p, _)| below(p).is_some()).cloned().collect();
         assert_eq!(self.pages(&directory, "", true), deep, "recursive list of {directory:?}");
-        // Any front of a name that is there, or of none.
+        // A random prefix of an existing name, or one that matches nothing.
         let names: Vec<String> =
             direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
         let name = names[self.rng.random_range(0..names.len())].trim_end_matches('/');
@@ -854,7 +856,7 @@ impl<'e> History<'e> {
         }
     }
 
-    /// Removes everything and drains: nothing may be left but what waits to be collected.
+    /// Deletes and drains everything. Only garbage awaiting collection may remain.
     pub fn finish(&mut self) {
         let roots: BTreeSet<String> = self
             .reference
@@ -886,7 +888,7 @@ impl<'e> History<'e> {
         let (copies, _) = all.expect("everything waits to be collected");
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Forget { copies } }]);
         let counters = audit(self.engine);
-        // What came with commands that were refused waits for the end of their session.
+        // Copies supplied by refused commands wait for the end of their session.
         assert!(counters.copies <= counters.delete_queue, "{counters:?}");
         let log = view(self.engine, |rows| audited::verified(rows, 7));
         assert!(log.values().all(Result::is_ok), "{log:?}");

@@ -1,4 +1,4 @@
-//! Tenants with links into each other's trees, on whatever engine: who reads what after each step.
+//! Engine conformance tests for links between tenants' trees: access is checked after each step.
 
 use hay_common::audit::Action as Deed;
 use hay_common::model::EntryInfo;
@@ -23,7 +23,7 @@ pub fn revoke(path: &str, to: u8) -> Action {
     permit(path, to, PermitChange::Revoke { relation: None })
 }
 
-/// A link to something of tenant `from`. Ids follow from `n`.
+/// Creates a link to a path of tenant `from`. Ids are derived from `n`.
 pub fn link(from: u8, source: &str, target: &str, n: u64) -> Action {
     let link = CreateLink {
         source_tree: of(from),
@@ -37,14 +37,14 @@ pub fn link(from: u8, source: &str, target: &str, n: u64) -> Action {
 }
 
 impl Market<'_> {
-    /// The bytes of what tenant `n` finds at a path of a tree.
+    /// The size of the entry that tenant `n` resolves at a path of `tree`.
     pub fn finds(&self, n: u8, tree: u8, path: &str) -> Result<u64, ErrorCode> {
         let caller = Caller { token: token(n), tree: Some(of(tree)) };
         let look = |rows: &dyn Rows| code(query::resolve(rows, caller, path, WantedChunks::default()));
         view(self.engine, look).map(|(entry, _)| entry.size)
     }
 
-    /// Paths in a directory, and where links lead.
+    /// The paths below a directory, each with its link target, if any.
     pub fn shows(
         &self,
         n: u8,
@@ -59,7 +59,7 @@ impl Market<'_> {
     }
 }
 
-/// All that an engine has to do for it.
+/// Runs the link conformance tests on an engine.
 pub fn tenants_link(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 3);
     market.put(1, "dir/f", with_copy(1, 100));
@@ -67,12 +67,12 @@ pub fn tenants_link(engine: &mut dyn Engine) {
     market.put(2, "in/x", NewContent::Empty);
     let before = market.counters();
 
-    // Whoever gives has to be let into the folder.
+    // To place a link in another tenant's directory, the owner needs write access there.
     assert_eq!(market.act_in(1, 2, link(1, "dir/f", "in/f", 1)), Err(ErrorCode::NotFound));
     market.act(2, grant("in", 1, Relation::EDITOR)).unwrap();
     market.act_in(1, 2, link(1, "dir/f", "in/f", 2)).unwrap();
     assert_eq!(market.reads(2, "in/f"), Ok(vec![copy(100).id]));
-    // Whoever takes has to see it already.
+    // To link to another tenant's directory, the receiver must already have read access.
     assert_eq!(market.act(2, link(1, "dir", "theirs", 3)), Err(ErrorCode::NotFound));
     market.act(1, grant("dir/", 2, Relation::VIEWER)).unwrap();
     market.act(2, link(1, "dir", "theirs/", 4)).unwrap();
@@ -84,7 +84,7 @@ pub fn tenants_link(engine: &mut dyn Engine) {
     let after = market.counters();
     assert_eq!((after.references, after.copies), (before.references, before.copies), "nothing is counted");
 
-    // What the owner does is seen at once.
+    // The owner's changes are visible immediately.
     market.put(1, "dir/f", with_copy(7, 700));
     assert_eq!(market.reads(2, "in/f"), Ok(vec![copy(700).id]));
     market.act(1, revoke("dir", 2)).unwrap();
@@ -96,7 +96,7 @@ pub fn tenants_link(engine: &mut dyn Engine) {
     market.act(1, delete("dir/f", false)).unwrap();
     assert_eq!(market.reads(2, "in/f"), Err(ErrorCode::LinkDangling));
 
-    // Links go, and nothing with them.
+    // Deleting links does not delete their targets.
     market.act(2, delete("in/", true)).unwrap();
     market.act(2, delete("theirs", false)).unwrap();
     assert_eq!(market.reads(1, "dir/sub/large").unwrap().len(), 3);

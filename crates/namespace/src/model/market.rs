@@ -1,4 +1,5 @@
-//! Tenants that share, on whatever engine: who has what after each step, with all counts exact.
+//! A multi-tenant test driver, and the engine conformance tests for shares. All counts are checked after each
+//! step.
 
 use hay_common::audit::{Action as Deed, Chain, Stream};
 use hay_common::ids::{ImportId, ShareId};
@@ -11,7 +12,7 @@ use crate::limits::IMPORT_AT_ONCE_MAX;
 use crate::schema::shares::{Hidden, ImportSums, SharingAnswer};
 use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
-/// Tenants `t1`, `t2` and so on, each with one key that may write.
+/// A test driver with tenants `t1`, `t2` and so on, each with one key that may write.
 pub struct Market<'e> {
     pub engine: &'e mut dyn Engine,
     sequence: u64,
@@ -43,7 +44,7 @@ pub fn share_id(n: u8) -> ShareId {
     ShareId::from_random(u128::from(n) << 80)
 }
 
-/// A share of something, for whoever has the reference.
+/// A share of `path` that any holder of the reference may import.
 pub fn share_of(path: &str, n: u8) -> CreateShare {
     CreateShare {
         share: share_id(n),
@@ -57,7 +58,7 @@ pub fn share_of(path: &str, n: u8) -> CreateShare {
     }
 }
 
-/// What an import gave: sums, and whether there is more to come.
+/// The result of an import: its totals, and whether more steps remain.
 pub type Came = Result<(ImportSums, bool), ErrorCode>;
 
 impl<'e> Market<'e> {
@@ -70,7 +71,7 @@ impl<'e> Market<'e> {
         market
     }
 
-    /// Makes tenant `n`.
+    /// Creates tenant `n` and its key.
     pub fn settle(&mut self, n: u8) {
         let (name, root) = (format!("t{n}"), EntryId::from_random(u128::from(n) << 8));
         self.administer(Change::CreateTenant { name, tenant: of(n), root }).unwrap();
@@ -90,7 +91,7 @@ impl<'e> Market<'e> {
         ClientCommand { token: TOKEN, session: SessionId::from_random(9), sequence: self.sequence, action }
     }
 
-    /// By whoever has a token. All rows are audited then.
+    /// Applies an action with `token`, then checks all rows.
     pub fn by(&mut self, token: TokenHash, action: Action) -> Result<Answer, ErrorCode> {
         self.by_in(token, None, action)
     }
@@ -113,29 +114,29 @@ impl<'e> Market<'e> {
         self.by(TOKEN, Action::Administer(Administer { change, idempotency: None }))
     }
 
-    /// As tenant `n`. All rows are audited then.
+    /// Applies an action as tenant `n`, then checks all rows.
     pub fn act(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
         self.by(token(n), action)
     }
 
-    /// As tenant `n` in the tree of another.
+    /// Applies an action as tenant `n` in another tenant's tree.
     pub fn act_in(&mut self, n: u8, tree: u8, action: Action) -> Result<Answer, ErrorCode> {
         self.by_in(token(n), Some(tree), action)
     }
 
     pub fn put(&mut self, n: u8, path: &str, content: NewContent) {
-        // Ids are never used again.
+        // Ids are never reused.
         let entry_id = EntryId::from_random(u128::from(self.sequence + 1) << 90);
         self.act(n, Action::PutFile(PutFile { entry_id, ..put(path, content) })).unwrap();
     }
 
-    /// A file of several chunks, each with a copy of its own.
+    /// Stores a file of several chunks, each with a new copy.
     pub fn put_large(&mut self, n: u8, path: &str, chunks: &[u64]) {
         let one = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 5_000)) };
         self.put_chunks(n, path, &chunks.iter().map(one).collect::<Vec<_>>());
     }
 
-    /// A file of these chunks.
+    /// Stores a file of these chunks.
     pub fn put_chunks(&mut self, n: u8, path: &str, chunks: &[ChunkRef]) {
         let id = ManifestId::from_random(u128::from(self.sequence + 1) << 90);
         let (mut number, mut offset) = (0, 0);
@@ -171,7 +172,7 @@ impl<'e> Market<'e> {
         self.import_by(n, share, target, (None, IMPORT_AT_ONCE_MAX)).map(|(_, sums, more)| (sums, more))
     }
 
-    /// The same with a password, and at most so many files, directories and chunks.
+    /// Like `import`, with a password and a limit on the files, directories and chunks per commit.
     pub fn import_by(
         &mut self,
         n: u8,
@@ -197,7 +198,7 @@ impl<'e> Market<'e> {
         }
     }
 
-    /// The copies of a file of tenant `n`, each of which can be read.
+    /// Returns the copies of a file of tenant `n`, and asserts that all are live.
     pub fn reads(&self, n: u8, path: &str) -> Result<Vec<CopyId>, ErrorCode> {
         let wanted = WantedChunks { count: 64, ..WantedChunks::default() };
         let (_, chunks) = view(self.engine, |rows| code(query::resolve(rows, &token(n), path, wanted)))?;
@@ -205,7 +206,7 @@ impl<'e> Market<'e> {
         Ok(chunks.iter().map(|chunk| chunk.copy.id).collect())
     }
 
-    /// Files and directories of tenant `n`, with whether what they hold is told.
+    /// Lists the entries of tenant `n`: path, size, and whether the content hash is shown.
     pub fn lists(&self, n: u8) -> Vec<(String, u64, bool)> {
         let query = ListQuery { recursive: true, ..ListQuery::default() };
         let (entries, more) = view(self.engine, |rows| code(query::list(rows, &token(n), &query))).unwrap();
@@ -213,10 +214,10 @@ impl<'e> Market<'e> {
         entries.into_iter().map(|e| (e.path, e.size, e.content_hash.is_some())).collect()
     }
 
-    /// Everything that the background does, until nothing is left to do.
+    /// Runs the background cleanup until no work is left.
     pub fn sweep(&mut self) {
         loop {
-            // The delete queue is looked at by log time.
+            // The delete queue is processed by log time.
             self.wall_ms += 1_000;
             let idle =
                 [Op::Tick, Op::Drain, Op::ClearTenants, Op::Condemn { grace_ms: 0, max: 100 }].map(|op| {
@@ -233,7 +234,7 @@ impl<'e> Market<'e> {
         audit(self.engine)
     }
 
-    /// What the audit log of tenant `n` tells of shares: what was done to what.
+    /// The actions and objects in the shares stream of tenant `n`'s audit log.
     pub fn told(&self, n: u8) -> Vec<(Deed, String)> {
         let log = view(self.engine, |rows| verified(rows, 0));
         let chain = Chain { tenant: of(n), stream: Stream::Shares };
@@ -242,13 +243,13 @@ impl<'e> Market<'e> {
     }
 }
 
-/// All that an engine has to do for it.
+/// Runs the share conformance tests on an engine.
 pub fn tenants_share(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 3);
     market.put(1, "d/e", NewContent::Empty);
     market.put(1, "d/f", with_copy(1, 100));
     market.put_large(1, "d/sub/large", &[2, 3, 4]);
-    // The importer has one of the contents already, by a copy of its own.
+    // The importer already has its own copy of one of the contents.
     market.put(2, "same", with_copy(1, 200));
     let large = market.reads(1, "d/sub/large").unwrap();
     assert_eq!(large.len(), 3);
@@ -265,7 +266,7 @@ pub fn tenants_share(engine: &mut dyn Engine) {
     assert_eq!(market.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]), "what it had it has");
     assert_eq!(market.reads(2, "in/theirs/sub/large"), Ok(large.clone()));
 
-    // What the owner does to his files is no matter of the importer's.
+    // Deleting the owner's files does not affect the importer.
     market.act(1, delete("d/", true)).unwrap();
     market.sweep();
     market.engine.restart(true);
@@ -273,7 +274,7 @@ pub fn tenants_share(engine: &mut dyn Engine) {
     assert_eq!(market.reads(2, "in/theirs/sub/large"), Ok(large));
     assert_eq!(market.import(2, 1, "more"), Err(ErrorCode::NotFound), "it is not there any more");
 
-    // Taken back by one row, whatever its name is now.
+    // One row revokes the files, even after the importer has renamed them.
     let rename = Rename {
         from: "in/theirs/sub/".to_owned(),
         to: "mine/".to_owned(),
@@ -303,7 +304,7 @@ pub fn tenants_share(engine: &mut dyn Engine) {
     let listed = market.lists(2);
     assert!(listed.contains(&("in/theirs/f".to_owned(), 101, false)), "{listed:?}");
     assert!(listed.contains(&("same".to_owned(), 101, true)), "{listed:?}");
-    // Its place can be used, and what is left can be removed.
+    // Revoked files can be overwritten and deleted.
     market.put(2, "in/theirs/f", without_copy(1));
     assert_eq!(market.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]));
     for path in ["in/", "mine/"] {

@@ -1,4 +1,4 @@
-//! What the namespace is checked against: an audit of all rows, and a simple reference that predicts every answer.
+//! Test support: a consistency check of all rows, and a simple reference model that predicts every reply.
 
 #![allow(
     missing_docs,
@@ -60,11 +60,11 @@ pub const TOKEN: TokenHash = TokenHash([7; 32]);
 pub const READER: TokenHash = TokenHash([8; 32]);
 pub const START_MS: u64 = 1_700_000_000_000;
 
-/// Something that applies proposals and shows rows: in memory, or RocksDB.
+/// A metadata engine under test, such as memory or RocksDB.
 pub trait Engine {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply>;
     fn read(&self, look: &mut dyn FnMut(&dyn Rows));
-    /// Ends and begins again; with `crash` without a chance to write anything.
+    /// Restarts the engine. With `crash`, it gets no chance to flush.
     fn restart(&mut self, crash: bool);
 }
 
@@ -99,7 +99,7 @@ pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut all = BTreeMap::new();
         let range = vec![0]..vec![0xff];
         rows.walk(&range, Order::Forward, &mut |key, value| {
-            // What stands for the engine itself differs between engines.
+            // Skip the engine's own bookkeeping rows, which differ between engines.
             if key[0] != Family::Format as u8 && key[0] != Family::Applied as u8 {
                 all.insert(key.to_vec(), value.to_vec());
             }
@@ -110,7 +110,8 @@ pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     })
 }
 
-/// The same without copies: those that come with a command that is refused are recorded, to be collected, and so is that it was refused.
+/// Like `dump`, without the rows that a refused command changes: its copies, which are queued for collection,
+/// and the record of the refusal.
 pub fn dump_but_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut all = dump(engine);
     const OF_COPIES: [Family; 6] = [
@@ -141,7 +142,7 @@ pub fn bootstrap() -> Proposal {
     Proposal { wall_ms: START_MS, op }
 }
 
-/// Content number `n`: its size follows from it.
+/// Content number `n`. Its size is derived from `n`.
 pub fn chunk(n: u64) -> Chunk {
     let mut hash = [0x5a; 32];
     hash[..8].copy_from_slice(&n.to_be_bytes());
@@ -158,12 +159,12 @@ pub fn copy(id: u128) -> Copy {
     }
 }
 
-/// What a needle of a content holds.
+/// The stored bytes of a content.
 pub fn data(chunk: Chunk) -> StagedData {
     StagedData::new(vec![chunk.size as u8; 50].into())
 }
 
-/// Content `n` with its bytes.
+/// A staged put of content `n`.
 pub fn staged(path: &str, n: u64, copy_id: u128) -> PutStaged {
     PutStaged {
         file: put(path, without_copy(n)),
@@ -218,7 +219,7 @@ fn hash_in(key: &[u8], at: usize) -> ContentHash {
     ContentHash::from_slice(&key[at..at + 32]).unwrap()
 }
 
-/// The rows with each entry under its path, wherever it stands.
+/// Returns the rows with pending renames applied, so that each entry is keyed by its visible path.
 fn under_their_names(stored: &MemoryRows) -> MemoryRows {
     let mut lenses = HashMap::new();
     let mut named = MemoryRows::new();
@@ -236,7 +237,7 @@ fn under_their_names(stored: &MemoryRows) -> MemoryRows {
     named
 }
 
-/// Checks that all rows agree with each other: every count is exact at every moment.
+/// Checks that all rows are consistent with each other. Every count must be exact after every command.
 pub fn audit(engine: &dyn Engine) -> Counters {
     let stored = dump(engine);
     follower::audit_feeds(&stored);
@@ -257,7 +258,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         }
         used.logical_bytes += entry.content.size();
         assert_eq!(entry.content == Content::Directory, path.is_empty() || path.ends_with('/'), "{path}");
-        // What a deleted tenant moved is removed where it stands.
+        // A deleted tenant's pending renames are not finished, so its entries may lack parents.
         let parents = if all.contains_key(&keys::tenant(tenant)) { path } else { "" };
         for parent in super::path::EntryPath::parse(parents).unwrap().parents() {
             assert!(all.contains_key(&keys::entry(tenant, parent.as_bytes())), "{path} has no {parent}");
@@ -325,7 +326,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     }
     for (key, row) in rows_of::<PrincipalRow>(&all, Family::Principal) {
         if !all.contains_key(&keys::tenant(tenant_in(&key))) {
-            // It is being removed.
+            // The tenant is being deleted.
             continue;
         }
         let named = people::principal_name(tenant_in(&key), row.is_group(), &row.name);
@@ -419,7 +420,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         let (tenant, id) = (tenant_in(&key), ManifestId::from_slice(&key[17..]).unwrap());
         match row.state {
             ManifestState::Unpublished { expires_ms, .. } => {
-                // That of an upload goes with it.
+                // An upload's manifest expires with the upload.
                 let expires = keys::manifest_expiry(expires_ms, tenant, id);
                 assert!(expires_ms == u64::MAX || all.contains_key(&expires));
                 counted.manifests_unpublished += 1;

@@ -1,4 +1,4 @@
-//! Tenants that use a shared namespace together, on whatever engine: who finds what after each step.
+//! Engine conformance tests for shared namespaces: access is checked after each step.
 
 use hay_common::audit::Action as Deed;
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
@@ -11,10 +11,10 @@ use crate::schema::grants;
 use crate::schema::spaces::{MemberRow, last_id, member, membership, mount_path};
 use crate::spaces::{ChangeSpace, NewMember, NewSpace, SpaceDeed, mounted};
 
-/// In the place of a tenant's number: the space of most tests.
+/// The shared namespace of most tests, used in place of a tenant number.
 pub const SPACE: u8 = 200;
 
-/// Ids follow from it: no other in these tests has that bit.
+/// A seed for ids. No other id in these tests has bit 40 set.
 fn seed(n: u64) -> u128 {
     (u128::from(n) << 96) | (1 << 40)
 }
@@ -28,7 +28,7 @@ fn member_named(n: u8, relation: Option<Relation>) -> NewMember {
     NewMember { tenant: of(n).to_string(), relation }
 }
 
-/// Members are viewers unless something else is said.
+/// Members are viewers by default.
 pub fn create(name: &str, id: TenantId, members: &[(u8, Option<Relation>)], n: u64) -> Action {
     let new = NewSpace {
         id,
@@ -54,20 +54,20 @@ pub fn join(name: &str, nth: u64) -> Action {
     space(name, SpaceDeed::Join { seed: seed(nth) })
 }
 
-/// A file with content `n`.
+/// A put of a file with content `n`.
 pub fn file(path: &str, n: u64) -> Action {
     let (entry_id, directory_seed) = (EntryId::from_random(seed(n) + 80), seed(n) + 81);
     Action::PutFile(PutFile { entry_id, directory_seed, ..put(path, with_copy(n, n.into())) })
 }
 
 impl Market<'_> {
-    /// Where a path of tenant `n` leads through a mount.
+    /// Resolves a path of tenant `n` through a mount.
     pub fn leads(&self, n: u8, path: &str) -> Result<Option<(TenantId, String)>, ErrorCode> {
         let caller = Caller { token: token(n), tree: None };
         view(self.engine, |rows| code(mounted(rows, caller, path)))
     }
 
-    /// How many changes a tenant is told of in the tree of another, or in a space.
+    /// The number of changes that tenant `n` reads from the feed of another tenant or a shared namespace.
     pub fn hears(&self, n: u8, tree: u8) -> Result<usize, ErrorCode> {
         let caller = Caller { token: token(n), tree: Some(of(tree)) };
         let wanted = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
@@ -75,7 +75,7 @@ impl Market<'_> {
     }
 }
 
-/// Checks that whoever belongs to a space has its mount, and that he is let in there and nobody else.
+/// Checks that every member of a shared namespace has its mount and exactly its own grant on the root.
 pub fn audit_spaces(all: &MemoryRows) {
     let is_there = |tenant: TenantId| all.contains_key(&keys::tenant(tenant));
     let mut mounts = BTreeSet::new();
@@ -111,14 +111,14 @@ pub fn audit_spaces(all: &MemoryRows) {
     assert!(known.len() == belong && known.iter().all(|key| all.contains_key(key)), "memberships");
 }
 
-/// All that an engine has to do for it.
+/// Runs the shared namespace conformance tests on an engine.
 pub fn tenants_use_a_space(engine: &mut dyn Engine) {
     let mut market = Market::open(engine, 4);
     market.put(2, "shared/own", NewContent::Empty);
     let members = [(2, None), (3, Some(Relation::EDITOR))];
     market.act(1, create("c", of(SPACE), &members, 1)).unwrap();
     assert_eq!(market.leads(1, "shared/c/a/b"), Ok(Some((of(SPACE), "a/b".to_owned()))));
-    // Who is asked has nothing of it before he accepts.
+    // An invitee has no access until it joins.
     assert_eq!((market.leads(2, "shared/c"), market.hears(2, SPACE)), (Ok(None), Err(ErrorCode::NotFound)));
     for n in [2, 3] {
         market.act(n, join("c", 10 + u64::from(n))).unwrap();
@@ -138,19 +138,19 @@ pub fn tenants_use_a_space(engine: &mut dyn Engine) {
     }
     assert_eq!(market.finds(4, SPACE, "dir/f"), Err(ErrorCode::NotFound));
 
-    // An owner grants more on a folder, to who belongs there.
+    // An owner can grant more on a directory, but only to members.
     market.act_in(1, SPACE, grant("dir", 2, Relation::EDITOR)).unwrap();
     market.act_in(2, SPACE, file("dir/g", 23)).unwrap();
     assert_eq!(market.act_in(1, SPACE, grant("dir", 4, Relation::VIEWER)), Err(ErrorCode::InvalidArgument));
     assert_eq!(market.act_in(1, SPACE, revoke("", 2)), Err(ErrorCode::InvalidArgument));
 
-    // Its quota is its own.
+    // The namespace has its own quota.
     let quota = Quota { hard_bytes: Some(300), ..Quota::default() };
     market.administer(Change::SetQuota { tenant: of(SPACE), quota }).unwrap();
     assert_eq!(market.act_in(3, SPACE, file("more", 24)), Err(ErrorCode::QuotaExceeded));
     market.put(3, "more", with_copy(24, 24));
 
-    // Who leaves is out at once, with all that he was granted there.
+    // A removed member immediately loses all its grants there.
     market.act(1, dismiss("c", 2)).unwrap();
     assert_eq!(market.finds(2, SPACE, "dir/g"), Err(ErrorCode::NotFound));
     assert_eq!(market.finds(2, 2, "shared/c/dir/g"), Err(ErrorCode::LinkRevoked));

@@ -1,4 +1,4 @@
-//! A tenant with users and groups, on whatever engine: who may what after each step.
+//! Engine conformance tests for users and groups: access is checked after each step.
 
 use hay_common::identity::Identity;
 use hay_common::ids::KeyId;
@@ -11,11 +11,11 @@ use crate::permissions::{Grantee, Permit, PermitChange};
 use crate::tenants::{NewKey, NewSecret};
 
 pub fn person(n: u8) -> PrincipalId {
-    // Above the bits that say of what version the id is.
+    // Shifted above the UUID's version bits.
     PrincipalId::from_random(u128::from(n) << 80)
 }
 
-/// Token `n` of a user, which is none of a tenant's own.
+/// User token `n`, distinct from all tenants' own tokens.
 pub fn card(n: u8) -> TokenHash {
     TokenHash([n; 32])
 }
@@ -56,7 +56,7 @@ pub fn identity(subject: &str) -> Identity {
     Identity { issuer: "https://id.example".to_owned(), subject: subject.to_owned() }
 }
 
-/// What a gateway asks with for whoever an issuer calls so.
+/// The token hash that a gateway sends for an issuer's subject.
 pub fn shown(subject: &str) -> TokenHash {
     TokenHash(identity(subject).token_hash())
 }
@@ -65,13 +65,13 @@ pub fn call(user: &str, subject: &str) -> Change {
     in_first(PeopleChange::AddIdentity { user: user.to_owned(), identity: identity(subject) })
 }
 
-/// Secret `n`, which is card `n`.
+/// Secret `n`, whose token is `card(n)`.
 pub fn secret(n: u8) -> NewSecret {
     let id = KeyId::from_random(u128::from(n) << 64);
     NewSecret { id, token: card(n), sealed: Sealed(vec![n; 3]) }
 }
 
-/// A key with card `n`, of a user or of the tenant's own.
+/// A key with the token `card(n)`, for a user or for the tenant itself.
 pub fn key(n: u8, user: Option<&str>, access: Access) -> NewKey {
     NewKey {
         tenant: of(1),
@@ -94,12 +94,12 @@ pub fn permit(path: &str, to: Grantee, relation: Relation) -> Action {
 }
 
 impl Market<'_> {
-    /// Changes the users of the first tenant, by whoever has a token.
+    /// Changes the first tenant's users, with the token `by`.
     pub fn people(&mut self, by: TokenHash, change: Change) -> Result<Answer, ErrorCode> {
         self.by(by, Action::Administer(Administer { change, idempotency: None }))
     }
 
-    /// Something in the tree that a caller names.
+    /// Applies an action in the tree that `caller` names.
     pub fn in_tree(&mut self, caller: Caller, action: Action) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token: caller.token, ..self.command(action) };
         match self.op(Op::ClientIn { tree: caller.tree.unwrap(), command }) {
@@ -108,14 +108,14 @@ impl Market<'_> {
         }
     }
 
-    /// The size of a file of tenant `n`, as the holder of a token sees it.
+    /// The size of a file of tenant `n`, as seen with `token`.
     pub fn sees(&self, token: TokenHash, n: u8, path: &str) -> Result<u64, ErrorCode> {
         let caller = Caller { token, tree: Some(of(n)) };
         let look = |rows: &dyn Rows| code(query::resolve(rows, caller, path, WantedChunks::default()));
         view(self.engine, look).map(|(entry, _)| entry.size)
     }
 
-    /// Puts content `content` somewhere, with ids that no other put has.
+    /// Stores content number `content` at `path`, with ids that no other put uses.
     pub fn stores(&mut self, token: TokenHash, path: &str, content: u64) -> Result<Answer, ErrorCode> {
         let ids = u128::from(content) << 100;
         let file = put(path, with_copy(content, u128::from(content) + 9_000));
@@ -124,7 +124,7 @@ impl Market<'_> {
     }
 }
 
-/// All that an engine has to do for it.
+/// Runs the user and group conformance tests on an engine.
 pub fn lets_users_in(engine: &mut dyn Engine) {
     const ANN: TokenHash = TokenHash([1; 32]);
     const EVE: TokenHash = TokenHash([2; 32]);
@@ -142,7 +142,7 @@ pub fn lets_users_in(engine: &mut dyn Engine) {
     market.people(TOKEN, create(2, "eve", Sort::User(Role::Manager))).unwrap();
     market.people(TOKEN, give(1, "ann", Access::Write)).unwrap();
     market.people(TOKEN, give(2, "eve", Access::Write)).unwrap();
-    // A manager has all, and says who else there is; a new user has nothing.
+    // A manager has full access and manages users. A new user has no access.
     assert_eq!((market.sees(EVE, 1, "own"), market.sees(EVE, 1, "d/a")), (Ok(103), Ok(101)));
     for path in ["d/a", "own", "d/", "", "nowhere"] {
         assert_eq!(market.sees(ANN, 1, path), nothing, "{path:?}");
@@ -154,7 +154,7 @@ pub fn lets_users_in(engine: &mut dyn Engine) {
     market.people(EVE, create(3, "staff", Sort::Group)).unwrap();
     market.people(EVE, create(4, "all", Sort::Group)).unwrap();
 
-    // To himself, and by a group in a group.
+    // Grant to the user directly, and through a nested group.
     market.act(1, permit("d", Grantee::Named(user("ann")), Relation::VIEWER)).unwrap();
     market.act(1, permit("d/sub", Grantee::Named(group("all")), Relation::EDITOR)).unwrap();
     assert_eq!((market.sees(ANN, 1, "d/a"), market.sees(ANN, 1, "own")), (Ok(101), nothing));
@@ -167,14 +167,15 @@ pub fn lets_users_in(engine: &mut dyn Engine) {
     market.people(EVE, remove("all", group("staff"))).unwrap();
     assert_eq!(market.stores(ANN, "d/sub/newer", 6), Err(ErrorCode::Forbidden));
 
-    // What another tenant lets this one do is its managers', and that of its groups their members'.
+    // A grant to another tenant applies to its managers. A grant to one of its groups applies to the group's
+    // members.
     market.act(2, permit("theirs", Grantee::Tenant { name: "t1".into() }, Relation::VIEWER)).unwrap();
     assert_eq!((market.sees(EVE, 2, "theirs"), market.sees(ANN, 2, "theirs")), (Ok(104), nothing));
     let staff = Grantee::Key { tenant: "t1".into(), principal: person(3) };
     market.act(2, permit("theirs", staff, Relation::VIEWER)).unwrap();
     assert_eq!(market.sees(ANN, 2, "theirs"), Ok(104));
 
-    // An issuer of tokens vouches for him, and opens what his key does.
+    // An external identity gives the same access as the user's key.
     assert_eq!(market.people(EVE, call("ann", "a-1")), Err(ErrorCode::Forbidden));
     market.people(TOKEN, call("eve", "e-1")).unwrap();
     market.people(EVE, call("ann", "a-1")).unwrap();
@@ -185,7 +186,7 @@ pub fn lets_users_in(engine: &mut dyn Engine) {
     );
     assert_eq!(market.people(EVE, call("eve", "a-1")), Err(ErrorCode::AlreadyExists));
 
-    // It ends with the commit.
+    // Access ends with the commit.
     market.people(EVE, delete_principal(group("staff"))).unwrap();
     assert_eq!(market.sees(ANN, 2, "theirs"), nothing);
     market.people(TOKEN, set_role("eve", Role::Member)).unwrap();

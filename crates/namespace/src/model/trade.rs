@@ -1,5 +1,6 @@
-//! Tenants that store, share, link, import, withdraw and go, on whatever engine, while copies are joined, garbage is collected and the process dies
-//! in between. A simple reference says what each of them has after every step.
+//! Random multi-tenant histories for any engine. Tenants store, share, link, import, revoke and are deleted,
+//! interleaved with merges, garbage collection and crashes. A simple reference model predicts each tenant's
+//! files after every step.
 
 use hay_permissions::Relation;
 
@@ -11,17 +12,17 @@ use crate::merge::duplicates;
 use crate::rows::read;
 use crate::shares::CreateShare;
 
-/// Different contents: few, so that several tenants have the same.
+/// Number of distinct contents. It is small, so that tenants often store the same one.
 const CONTENTS: u64 = 6;
 const NAMES: u8 = 4;
 
-/// What the reference knows of a file.
+/// The reference model's view of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct File {
     contents: Vec<u64>,
-    /// The share that it came by, where that can take it back.
+    /// The revocable share that the file came from.
     came_by: Option<u8>,
-    /// Another one of the same name is another file.
+    /// Distinguishes files that have had the same name.
     stamp: u128,
 }
 
@@ -31,7 +32,7 @@ impl File {
     }
 }
 
-/// What is shared, and whether what was imported stays.
+/// A share, and whether importers keep their files after it is revoked.
 struct Shared {
     owner: u8,
     path: String,
@@ -42,20 +43,20 @@ struct Shared {
 struct Trade<'e> {
     market: Market<'e>,
     rng: StdRng,
-    /// Those that are there; the last to come has the highest number.
+    /// The live tenants. The newest has the highest number.
     tenants: Vec<u8>,
     files: BTreeMap<(u8, String), File>,
-    /// Each counts as a file without bytes.
+    /// Each link counts as an empty file.
     links: BTreeSet<(u8, String)>,
     shares: BTreeMap<u8, Shared>,
     last_share: u8,
     withdrawn: BTreeSet<u8>,
-    /// Copies whose needles are gone.
+    /// Copies whose needles were deleted.
     deleted: BTreeSet<CopyId>,
     drawn: u128,
 }
 
-/// Runs a history, and takes apart what is left.
+/// Runs one history, then deletes what is left.
 pub fn trades(engine: &mut dyn Engine, seed: u64, steps: usize) {
     let mut trade = Trade {
         market: Market::open(engine, 3),
@@ -112,7 +113,7 @@ impl Trade<'_> {
         }
     }
 
-    /// Stores a file of one chunk or of several, also over another.
+    /// Stores a file of one or several chunks, possibly replacing another.
     fn put(&mut self, at: (u8, String)) {
         let count = if self.rng.random() { 1 } else { self.rng.random_range(2..5) };
         let (contents, chunks): (Vec<u64>, Vec<ChunkRef>) = (0..count).map(|_| self.content()).unzip();
@@ -157,7 +158,7 @@ impl Trade<'_> {
         }
     }
 
-    /// Makes a link to something of another tenant, or removes the one that is there.
+    /// Creates a link to another tenant's file, or removes the existing link.
     fn link(&mut self, n: u8) {
         let at = (n, "l".to_owned());
         if self.links.remove(&at) {
@@ -172,7 +173,7 @@ impl Trade<'_> {
         self.links.insert(at);
     }
 
-    /// A tenant goes with all that it has, and another one comes. What others have from it stays theirs.
+    /// Deletes a tenant and creates another. Importers keep what they imported from it.
     fn replace(&mut self, n: u8) {
         self.market.administer(Change::DeleteTenant { tenant: of(n) }).unwrap();
         self.files.retain(|(owner, _), _| *owner != n);
@@ -184,7 +185,7 @@ impl Trade<'_> {
         self.tenants.push(next);
     }
 
-    /// Has tenants use one copy of a content of which they have several. Says whether there was such a one.
+    /// Merges two copies of a content. Returns whether any content had several.
     fn join(&mut self, max: u32) -> bool {
         let looked = view(self.market.engine, |rows| duplicates(rows, None, 10_000).unwrap());
         let Some(found) = looked.found else { return false };
@@ -194,7 +195,7 @@ impl Trade<'_> {
         true
     }
 
-    /// Deletes the needles of what nobody has; `or_dies` before all of that is written down.
+    /// Deletes the needles of unreferenced copies. With `or_dies`, it may crash before recording that.
     fn collect(&mut self, or_dies: bool) {
         self.market.wall_ms += 1_000;
         self.market.op(Op::Tick);
@@ -246,7 +247,7 @@ impl Trade<'_> {
         }
     }
 
-    /// What somebody has is there once, and nothing else is.
+    /// Checks that each referenced content has exactly one copy, and that no other copies remain.
     fn finish(mut self) {
         self.market.sweep();
         while self.join(100) {}

@@ -1,4 +1,4 @@
-//! Random histories of uploads that take several requests, every answer of which a simple reference predicts.
+//! Random histories of resumable uploads, with every reply checked against a simple reference model.
 
 use hay_common::ids::UploadId;
 use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
@@ -14,7 +14,7 @@ use crate::uploads::{
 const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
 const LIFE_MS: u64 = 600_000;
 
-/// Content number `n` of so many bytes.
+/// Content number `n` with the given size.
 pub fn part(n: u64, size: u64) -> Chunk {
     let mut hash = [0x7a; 32];
     hash[..8].copy_from_slice(&n.to_be_bytes());
@@ -26,18 +26,19 @@ fn bytes_of(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// So many bytes as chunks, all but the last full.
+/// Splits `bytes` into chunks. All but the last are full.
 pub fn cut(n: u64, bytes: u64) -> Vec<Chunk> {
     (0..bytes.div_ceil(CHUNK)).map(|nth| part(n + nth, CHUNK.min(bytes - nth * CHUNK))).collect()
 }
 
-/// What was sent of an upload.
+/// The reference model's view of an upload.
 #[derive(Debug, Clone)]
 struct Sent {
     path: String,
     arrival: Arrival,
     size: Option<u64>,
-    /// What stands where in the file: a piece, or one chunk, the last of which may have come in several parts.
+    /// The chunks by file offset: one numbered piece, or one chunk. The last chunk may consist of several
+    /// parts.
     rows: BTreeMap<u64, Vec<Chunk>>,
     replaced: u64,
 }
@@ -56,7 +57,7 @@ impl Sent {
         Seen { chunks: chunks.len() as u32, bytes: bytes_of(&chunks), replaced: self.replaced }
     }
 
-    /// Whether a piece of so many bytes is taken: none but the last has less than the others.
+    /// Whether a piece of this size is accepted. Only the last piece may be short.
     fn takes(&self, offset: u64, bytes: u64) -> bool {
         let Arrival::Pieces { bytes: piece } = self.arrival else { return true };
         let is_full = |bytes| bytes == u64::from(piece);
@@ -89,7 +90,7 @@ pub struct Uploads<'e> {
     wall_ms: u64,
     open: BTreeMap<u128, Sent>,
     files: BTreeMap<String, Vec<Chunk>>,
-    /// Those that are complete, with what that gave.
+    /// Completed uploads, with their replies.
     done: Vec<(UploadId, CompleteUpload, Answer)>,
 }
 
@@ -118,7 +119,7 @@ impl<'e> Uploads<'e> {
         if let Ok(answer) = result
             && self.rng.random_range(0..5) == 0
         {
-            // The answer was lost, and the command came again.
+            // Simulate a retry after a lost reply.
             assert_eq!(self.op(Op::Client(command)), Reply::Client(Ok(answer)));
         }
         result.map_err(|failure| failure.code)
@@ -154,7 +155,8 @@ impl<'e> Uploads<'e> {
         self.open.iter().nth(at).map(|(id, sent)| (*id, sent.clone()))
     }
 
-    /// Chunks as they are, or gathered in a manifest first. Some are the tenant's already.
+    /// Sends the chunks inline, or collects them in a temporary manifest first. The tenant already has some
+    /// of them.
     fn arrived(&mut self, chunks: &[Chunk]) -> Arrived {
         let refs: Vec<ChunkRef> = chunks
             .iter()
@@ -234,7 +236,7 @@ impl<'e> Uploads<'e> {
         self.open.insert(id, sent);
     }
 
-    /// What can't be: nothing of it leaves a trace.
+    /// Sends an invalid request, which must leave no trace.
     fn send_nonsense(&mut self) {
         let Some((id, sent)) = self.any() else { return };
         let (upload, had) = (UploadId::from_random(id), sent.bytes());
@@ -282,7 +284,7 @@ impl<'e> Uploads<'e> {
         self.open.remove(&id);
     }
 
-    /// What is over stays as it is.
+    /// A completed upload cannot be changed.
     fn come_again(&mut self) {
         if self.done.is_empty() {
             return;
@@ -295,7 +297,7 @@ impl<'e> Uploads<'e> {
         assert_eq!(self.upload(Uploading::Take(take)), Err(ErrorCode::UploadConflict));
     }
 
-    /// Makes a file of parts that are whole.
+    /// Concatenates the complete parts into a file.
     fn join(&mut self) {
         let whole = |sent: &Sent| sent.path.is_empty() && sent.size == Some(sent.bytes());
         let parts: Vec<(u128, Sent)> =
@@ -327,7 +329,7 @@ impl<'e> Uploads<'e> {
         self.open.remove(&id);
     }
 
-    /// Nobody goes on with anything for as long as uploads are kept.
+    /// Waits until all open uploads have expired.
     fn wait(&mut self) {
         let until = self.wall_ms + LIFE_MS + 1;
         while self.wall_ms < until {
@@ -361,7 +363,7 @@ impl<'e> Uploads<'e> {
         self.finish();
     }
 
-    /// Exactly the right references are there, and what is told of each upload is so.
+    /// Checks the reference counts and the reported state of each upload.
     fn check(&mut self) {
         while matches!(self.op(Op::Drain), Reply::Swept { more: true, .. }) {}
         audit(self.engine);
@@ -393,7 +395,7 @@ impl<'e> Uploads<'e> {
         }
     }
 
-    /// With all that is there gone, nothing is left but what waits to be collected.
+    /// Deletes everything. Only garbage awaiting collection may remain.
     fn finish(&mut self) {
         self.check();
         self.wait();

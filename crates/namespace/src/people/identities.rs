@@ -1,7 +1,8 @@
-//! What issuers of tokens call the users of a tenant (docs/design/access-control.md).
+//! OpenID Connect identities of a tenant's users (docs/design/access-control.md).
 //!
-//! Whoever shows a token of such an issuer is the user whom it was mapped to: a gateway verifies it, and asks with what the identity is known by in the
-//! place of a key's. So it has a row as every key, and what a user is, and whether his tenant is suspended, stands there, too.
+//! An identity maps an issuer's subject to one user. The gateway verifies the external token and sends the
+//! identity's hash in place of a key's. An identity therefore has a token row like any key, which also holds
+//! the user's role and the tenant's suspension.
 
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
@@ -18,10 +19,10 @@ use crate::schema::people::{IdentityRow, identities, identity};
 use crate::schema::values::{Access, Answer, KeyRow, Role, Row, Sort, TenantRow, TokenRow};
 use crate::tenants::{forget_key, known};
 
-/// From this version of what commands do on there are identities.
+/// First state-machine version with identities.
 pub const SINCE: u8 = 4;
 
-/// The identities of a user, or of all users of a tenant, with their keys.
+/// Returns the identities of one user, or of all users of a tenant, with their row keys.
 pub(super) fn of(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -35,7 +36,7 @@ pub(super) fn of(
     Ok(found)
 }
 
-/// The same as keys without names: what becomes of those becomes of these.
+/// Returns the identities as unnamed keys, so that operations on keys cover them too.
 pub(crate) fn as_keys(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -61,7 +62,7 @@ fn as_key(row: &IdentityRow) -> KeyRow {
     }
 }
 
-/// Says that whoever an issuer calls so is this user.
+/// Maps an identity to a user.
 pub(super) fn add(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -104,12 +105,13 @@ pub(super) fn add(
     Ok(Answer::Done)
 }
 
-/// Whether somebody of a tenant has an identity of an issuer: the first one was named by an administrator.
+/// Whether the tenant already has an identity from this issuer. An administrator must have added the first.
 fn is_vouched_for(rows: &dyn Rows, tenant: TenantId, issuer: &str) -> Result<bool, RowsError> {
     Ok(of(rows, tenant, None)?.iter().any(|(_, row)| row.identity.issuer == issuer))
 }
 
-/// Why an identity can't be another's. Only administrators are told whose it is: it may be somebody of another tenant.
+/// Builds the error message for an identity that is already mapped. Only administrators learn its user, who
+/// may belong to another tenant.
 fn whose(rows: &dyn Rows, who: &TokenRow, there: &TokenRow) -> Result<String, RowsError> {
     let taken = "that identity belongs to a user already";
     if !who.administrator {
@@ -123,7 +125,7 @@ fn whose(rows: &dyn Rows, who: &TokenRow, there: &TokenRow) -> Result<String, Ro
     })
 }
 
-/// Takes an identity from a user. It opens nothing from this command on.
+/// Removes an identity from a user. It is invalid from this command on.
 pub(super) fn remove(
     context: &mut Context<'_, '_>,
     (tenant, name): (TenantId, &str),

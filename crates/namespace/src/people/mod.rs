@@ -1,8 +1,8 @@
-//! The users of a tenant, and groups of them (docs/design/access-control.md).
+//! A tenant's users and groups (docs/design/access-control.md).
 //!
-//! A user is a principal with a name, to whom keys are given. What he may do in his tenant's tree is what tuples say of him or of a group
-//! that he is in, unless he manages the tenant. His id, and that of a group, is never used again: what was granted to somebody who is gone is
-//! nobody's.
+//! A user is a named principal that can hold keys. Unless the user manages the tenant, access to the tenant's
+//! tree comes from tuples that name the user or one of the user's groups. Ids of users and groups are never
+//! reused, so grants to a deleted principal give no access.
 
 use std::fmt;
 
@@ -25,15 +25,13 @@ use crate::schema::values::{Answer, KeyRow, PrincipalNameRow, PrincipalRow, Role
 pub mod identities;
 pub mod query;
 
-/// From this version of what commands do on there are users and groups.
+/// First state-machine version with users and groups.
 pub const SINCE: u8 = 3;
 
-/// A user or a group of a tenant, by name. Its id may stand there instead.
+/// A user or group of a tenant, identified by its name or its id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Named {
-    /// A user.
     User(String),
-    /// A group.
     Group(String),
 }
 
@@ -45,16 +43,13 @@ impl Named {
         }
     }
 
-    /// The user or group of an id, by its name.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Looks up the name of a user or group by id.
     pub fn of(rows: &dyn Rows, tenant: TenantId, id: PrincipalId) -> Result<Option<Self>, RowsError> {
         let row: Option<PrincipalRow> = read(rows, &principal(tenant, id))?;
         Ok(row.map(|row| if row.is_group() { Self::Group(row.name) } else { Self::User(row.name) }))
     }
 
-    /// Finds it.
+    /// Looks up the id and row of this user or group.
     ///
     /// # Errors
     /// `not_found`.
@@ -86,59 +81,49 @@ impl fmt::Display for Named {
     }
 }
 
-/// A change of who the users of a tenant are, and their groups.
+/// A change to a tenant's users or groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeopleChange {
-    /// Makes a user without keys, or an empty group.
+    /// Creates a user without keys, or an empty group.
     Create {
-        /// Its id. Random.
+        /// A random id.
         id: PrincipalId,
-        /// Its name.
         name: String,
-        /// What it is.
+        /// Whether to create a user, with its role, or a group.
         sort: Sort,
     },
-    /// Removes a user with all his keys, or a group, whose members stay.
+    /// Deletes a user with all its keys, or a group without its members.
     Delete(Named),
-    /// Says what a user is to his tenant.
+    /// Sets a user's role in the tenant.
     SetRole {
-        /// His name.
         user: String,
-        /// What he is.
         role: Role,
     },
-    /// Puts somebody into a group.
+    /// Adds a user or group to a group.
     AddMember {
-        /// Its name.
         group: String,
-        /// Whom. Another group brings all its members.
+        /// Adding a group adds all its members.
         member: Named,
     },
-    /// Takes somebody out of a group.
+    /// Removes a user or group from a group.
     RemoveMember {
-        /// Its name.
         group: String,
-        /// Whom.
         member: Named,
     },
-    /// Says what an issuer of tokens calls a user. See [`identities::SINCE`].
+    /// Maps an OpenID Connect identity to a user. See [`identities::SINCE`].
     AddIdentity {
-        /// His name.
         user: String,
-        /// What he is called, and by whom.
         identity: Identity,
     },
-    /// Takes that back.
+    /// Removes such a mapping.
     RemoveIdentity {
-        /// His name.
         user: String,
-        /// What he is not called any more.
         identity: Identity,
     },
 }
 
 impl PeopleChange {
-    /// From which version of what commands do on there is this.
+    /// The minimum state-machine version for this change.
     pub fn since(&self) -> u8 {
         match self {
             Self::AddIdentity { .. } | Self::RemoveIdentity { .. } => identities::SINCE,
@@ -146,12 +131,12 @@ impl PeopleChange {
         }
     }
 
-    /// Whether it makes the store grow.
+    /// Whether the change increases the space used.
     pub fn grows(&self) -> bool {
         matches!(self, Self::Create { .. } | Self::AddMember { .. } | Self::AddIdentity { .. })
     }
 
-    /// Whether `answer` is one that it gives.
+    /// Whether `answer` is a possible reply to this change.
     pub fn could_answer(&self, answer: &Answer) -> bool {
         match self {
             Self::Create { .. } => matches!(answer, Answer::Key { .. }),
@@ -160,7 +145,8 @@ impl PeopleChange {
     }
 }
 
-/// Lets administrators make any change, and managers what concerns the users of their tenant.
+/// Authorises an administrative change. Administrators may make any change, and managers those that concern
+/// their tenant's users.
 ///
 /// # Errors
 /// `forbidden`.
@@ -170,7 +156,8 @@ pub(super) fn may_change(rows: &dyn Rows, who: &TokenRow, change: &Change) -> Ap
     }
     match change {
         Change::People { tenant, .. } if who.manages(*tenant) => return Ok(()),
-        // Whoever comes here acts for his tenant. What that may do with a shared namespace is found out there.
+        // The caller is already known to act for its tenant. The shared namespace code checks what that
+        // tenant may do.
         Change::Space(_) => return may_write(who),
         Change::MakeKey(key) if key.user.is_some() && who.manages(key.tenant) => return Ok(()),
         Change::RevokeKey { tenant, name } | Change::RotateKey { tenant, name, .. }
@@ -190,15 +177,12 @@ pub(super) fn may_change(rows: &dyn Rows, who: &TokenRow, change: &Change) -> Ap
     refuse(ErrorCode::Forbidden, "only the cluster's administrator may do this")
 }
 
-/// Whether a key is a user's, and not the tenant's own.
+/// Whether a key belongs to a user rather than to the tenant itself.
 pub(super) fn is_of_user(rows: &dyn Rows, tenant: TenantId, key: &KeyRow) -> Result<bool, RowsError> {
     Ok(rows.get(&principal(tenant, key.principal))?.is_some())
 }
 
-/// Refuses users who do not manage their tenant what is for the tenant to know, or to do.
-///
-/// # Errors
-/// `forbidden`.
+/// Fails with `forbidden` for a user who does not manage the tenant. Guards tenant-wide queries and actions.
 pub(super) fn acts_for_tenant(who: &TokenRow) -> Applied<()> {
     match who.is_members() {
         false => Ok(()),
@@ -209,7 +193,7 @@ pub(super) fn acts_for_tenant(who: &TokenRow) -> Applied<()> {
     }
 }
 
-/// Changes users and groups.
+/// Applies a change to users and groups.
 pub(super) fn change(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -245,7 +229,7 @@ pub(super) fn change(
     }
 }
 
-/// The ids of a group and of whoever joins or leaves it, and whether that is a group, too.
+/// Resolves the ids of a group and a member, and whether the member is itself a group.
 fn membership(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -298,14 +282,14 @@ fn delete(context: &mut Context<'_, '_>, tenant: TenantId, named: &Named) -> App
 fn set_role(context: &mut Context<'_, '_>, tenant: TenantId, user: &str, role: Role) -> Applied<Answer> {
     let (id, row) = Named::User(user.to_owned()).find(context.batch, tenant)?;
     context.batch.put(principal(tenant, id), &PrincipalRow { sort: Sort::User(role), ..row });
-    // It stands in each of his tokens: no request has to look for it.
+    // The role is copied into each of the user's token rows, which saves a lookup on every request.
     for (_, key) in keys_behind(context.batch, tenant, id)? {
         change_tokens(context, &key, |row| TokenRow { user: Some(role), ..row })?;
     }
     Ok(Answer::Done)
 }
 
-/// Forgets some users and groups of a deleted tenant. Says how many rows.
+/// Removes up to `max` rows of a deleted tenant's users and groups. Returns the number removed.
 pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
     let mut gone = Vec::new();
     for range in [principal_names(tenant, false), principal_names(tenant, true), principals(tenant)] {

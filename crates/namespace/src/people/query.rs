@@ -1,4 +1,4 @@
-//! Who the users and groups of a tenant are, for those who manage it.
+//! Listings of a tenant's users and groups, for its managers.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, TenantId};
@@ -15,29 +15,29 @@ use crate::schema::people::{IdentityRow, principal, principal_names};
 use crate::schema::values::{PrincipalNameRow, PrincipalRow, Row, TokenRow};
 use crate::tenants::known;
 
-/// Who is asked for.
+/// Selects the users or groups to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichPeople {
-    /// The users, in the order of their names.
+    /// All users, ordered by name.
     Users,
-    /// The groups, in the same order.
+    /// All groups, ordered by name.
     Groups,
-    /// Who is in the group of this name itself: first other groups, in no order.
+    /// The direct members of this group. Groups come first; otherwise the order is unspecified.
     MembersOf(String),
-    /// The user of this name alone, with what issuers of tokens call him.
+    /// Only this user, including its identities.
     User(String),
 }
 
-/// A user or a group. Identities are told only of a user who is asked for alone.
+/// A user or group. Identities are included only when a single user is requested.
 pub type Person = (PrincipalId, PrincipalRow, Vec<IdentityRow>);
 
-/// A page of users and groups, and where the next one begins.
+/// A page of users or groups, and the cursor for the next page.
 pub type PeoplePage = (Vec<Person>, Option<Vec<u8>>);
 
-/// Lets through who may say who a tenant's users are.
+/// Checks that the caller may manage the tenant's users.
 ///
 /// # Errors
-/// `forbidden`, whether or not there is such a tenant.
+/// `forbidden`, whether or not the tenant exists.
 pub(crate) fn may_manage(who: &TokenRow, tenant: TenantId) -> Applied<()> {
     match who.manages(tenant) {
         true => Ok(()),
@@ -48,10 +48,10 @@ pub(crate) fn may_manage(who: &TokenRow, tenant: TenantId) -> Applied<()> {
     }
 }
 
-/// Users or groups of a tenant, at most `limit` after the cursor.
+/// Lists up to `limit` users or groups of a tenant after the cursor.
 ///
 /// # Errors
-/// `forbidden` to those who do not manage it; `not_found` where there is no such tenant or group.
+/// `forbidden` unless the caller manages the tenant; `not_found` if the tenant or group does not exist.
 pub fn people(
     rows: &dyn Rows,
     token: &TokenHash,
@@ -95,7 +95,7 @@ pub fn people(
     })?;
     let mut found = Vec::with_capacity(ids.len());
     for id in ids.into_iter().flatten() {
-        // Who was removed is taken out of groups a little later.
+        // A deleted principal's memberships may be removed only later.
         if let Some(row) = read(rows, &principal(tenant, id))? {
             found.push((id, row, Vec::new()));
         }

@@ -1,4 +1,4 @@
-//! Who is in which group: tuples `group#member@…` among those of permissions.
+//! Group membership, stored as `group#member@…` tuples alongside the permission tuples.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
@@ -26,12 +26,12 @@ fn principal_of(id: &Id) -> PrincipalId {
     PrincipalId(Uuid::from_bytes(id.0))
 }
 
-/// All who are in a group.
+/// The set of all members of a group.
 pub(super) fn members_of_group(id: Id) -> Userset {
     Userset { object: group(id), relation: Relation::MEMBER }
 }
 
-/// By what tuples name a user, or with the second a group.
+/// The tuple subject for a user, or for a group if `is_group` is set.
 pub fn subject_of((id, is_group): (PrincipalId, bool)) -> Subject {
     match is_group {
         true => Subject::Set(members_of_group(id_of(id))),
@@ -39,7 +39,7 @@ pub fn subject_of((id, is_group): (PrincipalId, bool)) -> Subject {
     }
 }
 
-/// The user, the key or the group that a subject is.
+/// The id of the user, key or group that a subject names.
 pub fn principal_in(subject: &Subject) -> Option<PrincipalId> {
     match subject {
         Subject::Principal(id) => Some(principal_of(id)),
@@ -48,7 +48,7 @@ pub fn principal_in(subject: &Subject) -> Option<PrincipalId> {
     }
 }
 
-/// The tuples of those who are in a group themselves.
+/// The key range of the tuples of a group's direct members.
 pub fn members(tenant: TenantId, id: PrincipalId) -> std::ops::Range<Key> {
     grants::grants_on(tenant, &group(id_of(id)))
 }
@@ -57,7 +57,7 @@ fn membership((id, subject): (PrincipalId, Subject)) -> Tuple {
     Tuple { of: members_of_group(id_of(id)), subject }
 }
 
-/// Puts somebody into a group.
+/// Adds a subject to a group.
 pub(crate) fn join(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -76,7 +76,7 @@ pub(crate) fn join(
     context.batch.put(grants::grant(tenant, &tuple), &row);
 }
 
-/// Takes somebody out of a group. Says whether he was in it.
+/// Removes a subject from a group. Returns whether it was a member.
 pub(crate) fn leave(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -85,8 +85,9 @@ pub(crate) fn leave(
     remove(context, grants::grant(tenant, &membership(left)))
 }
 
-/// After the end of a user or a group: takes it out of groups, and takes back what it had in its own tenant's tree, as far as that is no more than
-/// one command should do. Nobody has its id any more, so what is left, there and in others' trees, opens nothing.
+/// Removes a deleted user's or group's memberships and its grants in its own tenant's tree, up to one
+/// command's batch limit. Its id is never reused, so remaining grants, here or in other trees, give no
+/// access.
 pub(crate) fn forget_principal(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -98,14 +99,15 @@ pub(crate) fn forget_principal(
         remove(context, grants::grant(tenant, &tuple))?;
     }
     if let (id, true) = gone {
-        // Its members may be many, and go soon.
+        // A group may have many members, so their tuples are removed in the background.
         context.batch.put(grants::grants_end(context.log_ms, &members(tenant, id).start), &Mark);
     }
     Ok(())
 }
 
-/// The groups that a subject is in, itself or by other groups, in the order of their ids. There are no more than a tenant has, and groups that
-/// hold one another are found once, by as many rows as say so: behind the last look no more are found.
+/// Returns the groups that contain a subject directly or through other groups, sorted by id. Each group is
+/// visited once, so cycles terminate and the tenant's number of groups bounds the result. Each membership row
+/// counts against the read budget `looks`, and the search stops when that is exhausted.
 pub(super) fn groups_of(
     rows: &dyn Rows,
     home: TenantId,
@@ -127,7 +129,7 @@ pub(super) fn groups_of(
         })?;
         for id in named {
             let Err(place) = found.binary_search(&id) else { continue };
-            // The tuples of a removed group go a little later.
+            // A deleted group's tuples are removed only later.
             if rows.get(&principal(home, principal_of(&id)))?.is_some() {
                 found.insert(place, id);
                 to_see.push(Subject::Set(members_of_group(id)));

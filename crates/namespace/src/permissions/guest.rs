@@ -1,7 +1,7 @@
-//! Whether somebody may do something in the tree of another tenant. Asked in the snapshot, or in the command, of what is to be done.
+//! Access checks for restricted callers (*guests*): other tenants, and ordinary users within their own
+//! tenant's tree. Each check runs in the same snapshot or command as the operation.
 //!
-//! Whoever may not is told the same as where there is no such tenant, before anything of the tree is looked at. A user who does not manage
-//! his tenant is such a guest in its tree, too.
+//! A caller without any grant gets the same error as for a nonexistent tenant, before the tree is read.
 
 use std::sync::LazyLock;
 
@@ -32,47 +32,51 @@ use crate::staging::PutStaged;
 use crate::tenants::is_open;
 use crate::uploads::{TakeChunks, Uploading};
 
-/// None would be a mistake in the model, which a test of it finds: then nobody is let in.
+/// `None` means that the model is invalid, which its tests would catch. All checks then deny access.
 static MODEL: LazyLock<Option<Model>> = LazyLock::new(|| haystore().ok());
 
 const LIMITS: Limits =
     Limits { depth: PERMISSION_DEPTH_MAX, breadth: PERMISSION_BREADTH_MAX, reads: PERMISSION_READS_MAX };
 
-/// Who asks, and in whose tree. A guest may do nothing yet: see [`Visitor::may`].
+/// An authenticated caller and the tree that it addresses. A restricted caller is not yet authorised: see
+/// [`Visitor::may`].
 #[derive(Debug, Clone, Copy)]
 pub struct Visitor {
-    /// The principal, with the tenant whose tree is meant.
+    /// The caller's token row, with `tenant` set to the addressed tree.
     pub who: TokenRow,
-    /// The guest's own tenant. None: the tree is open to the principal anyway.
+    /// A restricted caller's own tenant. `None` if the caller has full access to the tree.
     pub guest_of: Option<TenantId>,
 }
 
-/// What is to be done.
+/// The access that an operation requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'p> {
-    /// To see what is at a path, or below it.
+    /// Read the entry at a path, or anything below it.
     Read(&'p str),
-    /// To change what is at a path, or to put something there.
+    /// Create or change the entry at a path.
     Write(&'p str),
-    /// To take what is at a path away from there, or to put something in its place: that changes the directory around it.
+    /// Remove or replace the entry at a path, which changes its parent directory.
     Replace(&'p str),
-    /// To let others.
+    /// Grant access to others.
     Share(&'p str),
-    /// A part of what was begun for some path: its gateway knows ids that nobody can guess.
+    /// Continue a transfer that was authorised for some path. Holding this relation anywhere in the tree
+    /// suffices, because only the gateway knows the transfer's unguessable ids.
     Part(Relation),
-    /// To see to what others do there, as its tenant: with a key of its own, or as a manager. A shared namespace is managed by the tenants that own it.
+    /// Manage the tree, as one of the tenant's own keys or managers. A shared namespace is managed by its
+    /// owner tenants.
     Manage,
 }
 
 impl<'p> Need<'p> {
-    /// What a command needs, each for itself. None: it is not for guests.
+    /// The requirements of an action, all of which must be met. Two `None`s mean that restricted callers may
+    /// never perform it.
     fn of(action: &'p Action) -> [Option<Self>; 2] {
         let one = |need| [Some(need), None];
         match action {
             Action::PutFile(put) | Action::PutStaged(PutStaged { file: put, .. }) => {
                 one(Self::Write(&put.path))
             }
-            // What it is made of is looked at by itself.
+            // The sources are checked separately.
             Action::Compose(compose) => one(Self::Write(&compose.file.path)),
             Action::MakeDirectory(make) => one(Self::Write(&make.path)),
             Action::Delete(delete) | Action::DeleteRest(_, delete) => one(Self::Replace(&delete.path)),
@@ -93,7 +97,7 @@ impl<'p> Need<'p> {
             Action::Sharing(Sharing { change: SharingChange::Link(link), .. }) => {
                 one(Self::Write(&link.target))
             }
-            // What leaves a tree by a reference, or comes into it, is for its own tenant to say.
+            // Only the tenant itself decides what is shared from its tree or imported into it.
             Action::Sharing(_) | Action::Administer(_) => [None, None],
         }
     }
@@ -108,10 +112,10 @@ impl<'p> Need<'p> {
     }
 }
 
-/// Finds out who asks, and in whose tree.
+/// Authenticates the caller and determines the tree that it addresses.
 ///
 /// # Errors
-/// `unauthenticated`; `not_found` where an administrator names a tenant that is not there.
+/// `unauthenticated`; `not_found` if an administrator names a nonexistent tenant.
 pub fn visit(rows: &dyn Rows, caller: impl Into<Caller>) -> Applied<Visitor> {
     let Caller { token, tree } = caller.into();
     let who = authenticate(rows, &token)?;
@@ -125,17 +129,19 @@ pub fn visit(rows: &dyn Rows, caller: impl Into<Caller>) -> Applied<Visitor> {
     Ok(Visitor { who: TokenRow { tenant: tree, ..who }, guest_of })
 }
 
-/// The principal behind a caller's token, in the tree that the caller names. For what is not for guests.
+/// Authenticates a caller for an operation that requires full access. Returns its token row, with `tenant`
+/// set to the addressed tree.
 ///
 /// # Errors
-/// As [`visit`]; `not_found` to guests, whether or not there is such a tenant.
+/// As [`visit`]; `not_found` for other tenants, whether or not the tree exists; `forbidden` for ordinary
+/// users.
 pub fn enter(rows: &dyn Rows, caller: impl Into<Caller>) -> Applied<TokenRow> {
     let visitor = visit(rows, caller)?;
     visitor.is_no_guest()?;
     Ok(visitor.who)
 }
 
-/// As [`enter`], and lets guests in who may do what is needed.
+/// Like [`enter`], but also admits restricted callers that satisfy `need`.
 ///
 /// # Errors
 /// As [`enter`] and [`Visitor::may`].
@@ -150,17 +156,17 @@ fn not_open<T>() -> Applied<T> {
 }
 
 impl Visitor {
-    /// Whether he comes from another tenant, and is not an administrator.
+    /// Whether the caller belongs to another tenant and is not an administrator.
     pub fn is_stranger(&self) -> bool {
         self.guest_of.is_some() && !self.is_at_home()
     }
 
-    /// Whether the visitor is one who does not manage the tenant whose tree it is.
+    /// Whether the caller is an ordinary user in its own tenant's tree.
     fn is_at_home(&self) -> bool {
         self.guest_of == Some(self.who.tenant)
     }
 
-    /// Refuses what is not for guests.
+    /// Refuses restricted callers.
     fn is_no_guest(&self) -> Applied<()> {
         match self.guest_of {
             None => Ok(()),
@@ -169,7 +175,7 @@ impl Visitor {
         }
     }
 
-    /// Refuses those who do not manage the tree.
+    /// Refuses callers that do not manage the tree.
     fn manages(&self, rows: &dyn Rows) -> Applied<()> {
         match self.guest_of {
             Some(home) if self.is_stranger() && is_owner(rows, self.who.tenant, home)? => {
@@ -179,10 +185,8 @@ impl Visitor {
         }
     }
 
-    /// What is told of a refusal. How much the tenant stores, and where directories went that were here, is nothing that a guest was granted.
-    ///
-    /// # Errors
-    /// That of `result`.
+    /// Redacts an error for a restricted caller, who must not learn the tenant's usage or the new paths of
+    /// renamed directories.
     pub fn told<T>(&self, result: Applied<T>) -> Applied<T> {
         let text = match &result {
             Err(Refusal::Failure(Failure { code: ErrorCode::QuotaExceeded, .. })) => {
@@ -199,7 +203,7 @@ impl Visitor {
         }
     }
 
-    /// Whether a command may be done.
+    /// Authorises an action.
     ///
     /// # Errors
     /// As [`Visitor::may`].
@@ -218,7 +222,8 @@ impl Visitor {
         let Action::Permit(Permit { path, to, change, .. }) = action else { return Ok(()) };
         self.may_name(to)?;
         let PermitChange::Grant { expires_ms, .. } = change else { return Ok(()) };
-        // Whoever is an owner for a time would else give himself the place for ever.
+        // A grant must not outlast the granter's ownership, or a temporary owner could give itself permanent
+        // access.
         let last_ms = expires_ms.map_or(u64::MAX, |end| end.saturating_sub(1));
         match self.may(rows, Need::Share(path), last_ms) {
             Err(Refusal::Failure(_)) => refuse(
@@ -229,7 +234,8 @@ impl Visitor {
         }
     }
 
-    /// Whether more may come of an upload: only as long as its file may. Of a part of a file nobody knows yet where that will stand.
+    /// Checks that the caller may still write to an upload's target path. A part for later concatenation has
+    /// no path yet.
     fn may_go_on(&self, rows: &dyn Rows, id: UploadId, now_ms: u64) -> Applied<()> {
         let place = Place { tenant: self.who.tenant, principal: self.who.principal, id };
         match read::<UploadRow>(rows, &place.upload())? {
@@ -238,7 +244,8 @@ impl Visitor {
         }
     }
 
-    /// Refuses other tenants the names of users and groups: who belongs to a tenant is not theirs to find out.
+    /// Prevents other tenants from referring to users and groups by name, which would reveal who belongs to
+    /// the tenant.
     ///
     /// # Errors
     /// `forbidden`.
@@ -252,7 +259,7 @@ impl Visitor {
         }
     }
 
-    /// Whether something may be done now.
+    /// Checks `need` at the current time, using the decision cache for reads.
     ///
     /// # Errors
     /// As [`Visitor::may`].
@@ -265,17 +272,19 @@ impl Visitor {
         }
         let tree = Tree::of(rows, self.who.tenant)?;
         self.may(&tree, need, log_time(rows)?.max(rows.clock_ms()))?;
-        // While directories are being moved their rows stand elsewhere. Of who may not, nothing is remembered.
+        // Do not cache during a pending rename, when rows are stored under other keys. Denials are never
+        // cached.
         if let (Some((path, sight)), None, false) = (read, sees, tree.is_moving()) {
             rows.note_sight(sight, self.sees_for_good(&tree, home, path)?);
         }
         Ok(())
     }
 
-    /// Whether something may be done. `rows`: with each entry of the tree under its path.
+    /// Checks `need` at `now_ms`. `rows` must have the pending-rename overlay applied.
     ///
     /// # Errors
-    /// `not_found` to a guest who may see nothing there; `forbidden` to one who may see it, and no more.
+    /// `not_found` if the caller may not see the path; `forbidden` if it may see the path but needs more
+    /// access.
     pub(crate) fn may(&self, rows: &dyn Rows, need: Need<'_>, now_ms: u64) -> Applied<()> {
         let Some(home) = self.guest_of else { return Ok(()) };
         if need == Need::Manage {
@@ -284,7 +293,8 @@ impl Visitor {
         let tenant = self.who.tenant;
         let somebody = self.somebody(rows, home, (need.relation(), now_ms))?;
         let near = Near::of(rows, tenant, &somebody);
-        // Most who ask have nothing there at all, and learn nothing from how long the answer takes.
+        // Most callers have no grant in the tree at all. Refuse them before reading it, so that timing
+        // reveals nothing.
         let least = if let Need::Part(relation) = need { relation } else { Relation::VIEWER };
         let Some(held) = near.any(least, now_ms)? else { return not_open() };
         if !is_open(rows, tenant)? {
@@ -310,11 +320,12 @@ impl Visitor {
         }
     }
 
-    /// By which names tuples of the tree may speak of the visitor, who comes from `home`. In a shared namespace they speak of tenants alone. A user may do
-    /// what his tenant may, as far as he may do the same with the mount in its tree.
+    /// Returns the subjects that can match this caller, whose tenant is `home`. Tuples in a shared namespace
+    /// name only tenants. An ordinary user gets its tenant's access there, limited by the user's access to
+    /// the mount in the tenant's own tree.
     ///
     /// # Errors
-    /// As [`Visitor::may`], of the mount.
+    /// As [`Visitor::may`], for the mount.
     pub(super) fn somebody(
         &self,
         rows: &dyn Rows,
@@ -340,30 +351,31 @@ impl Visitor {
     }
 }
 
-/// An entry on the way from a path to the root.
+/// An entry on the way from a path up to the root.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     id: Id,
-    /// Whether tuples may name it.
+    /// Whether the entry may have tuples.
     is_granted: bool,
 }
 
-/// The tuples that matter for one principal and one path: those that are stored, who is whose, and what is in what.
+/// The tuples relevant to one principal and one path: stored grants, plus the implied membership and parent
+/// tuples.
 pub(super) struct Near<'r> {
     rows: &'r dyn Rows,
     tenant: TenantId,
     somebody: &'r Somebody,
-    /// From the path, or the directory in which it would be, up to the root.
+    /// The existing entries from the path, or its nearest ancestor, up to the root.
     steps: Vec<Step>,
 }
 
 impl<'r> Near<'r> {
-    /// Those of somebody in the tree of `tenant`, before a path is known.
+    /// Creates the view for a principal in the tree of `tenant`, without a path yet.
     pub fn of(rows: &'r dyn Rows, tenant: TenantId, somebody: &'r Somebody) -> Self {
         Self { rows, tenant, somebody, steps: Vec::new() }
     }
 
-    /// The same around a path. `itself`: not only the directories above it.
+    /// Returns the view for `path`. Without `itself`, only the path's ancestors are included.
     pub fn at(&self, path: EntryPath<'_>, itself: bool) -> Result<Self, RowsError> {
         let found = around(self.rows, self.tenant, path, itself)?;
         let steps =
@@ -371,7 +383,7 @@ impl<'r> Near<'r> {
         Ok(Self { steps: steps.collect(), ..*self })
     }
 
-    /// Whether the principal has a relation to the first step.
+    /// Whether the principal has `relation` to the first step.
     pub fn has(&self, relation: Relation, now_ms: u64) -> Result<bool, RowsError> {
         let (Some(model), Some(first)) = (MODEL.as_ref(), self.steps.first()) else { return Ok(false) };
         let of = Userset { object: Object { kind: Kind::Entry, id: first.id }, relation };
@@ -379,23 +391,23 @@ impl<'r> Near<'r> {
         Ok(permissions.check(self.somebody.principal(), &of)?.is_allowed())
     }
 
-    /// The same where [`Near::any`] gave `held`. Directories pass their rights down, and the stronger ones hold the weaker: for most that is all, and
-    /// takes no search.
+    /// Like `has`, given the grant `held` that [`Near::any`] found. Grants are inherited from directories,
+    /// and stronger relations imply weaker ones. That settles most checks without a search.
     pub fn has_by(&self, held: &Userset, relation: Relation, now_ms: u64) -> Result<bool, RowsError> {
         let is_below = held.relation <= relation && self.is_granted(&held.object);
         Ok(is_below || self.has(relation, now_ms)?)
     }
 
-    /// Whether the principal, who may not do what he wants, may see the first step.
+    /// Whether a principal that was denied the requested access may still see the first step.
     fn is_seen_by(&self, held: &Userset, now_ms: u64) -> Result<bool, RowsError> {
-        // Before, `held` was searched for once more, and not found behind very many others.
+        // Older versions searched for `held` again, and could miss it among very many other grants.
         match version_in_use(self.rows, u8::MAX)? < BOUNDED_SINCE {
             true => self.has(Relation::VIEWER, now_ms),
             false => self.has_by(held, Relation::VIEWER, now_ms),
         }
     }
 
-    /// A relation, or a stronger one, that the principal has to anything in the tree.
+    /// Finds a grant of `relation`, or a stronger one, that the principal holds on any entry of the tree.
     pub fn any(&self, relation: Relation, now_ms: u64) -> Result<Option<Userset>, RowsError> {
         let (mut found, mut seen) = (None, 0);
         for (holder, subject) in self.somebody.subjects() {
@@ -405,7 +417,7 @@ impl<'r> Near<'r> {
                 if tuple.of.relation == Relation::MEMBER {
                     return Ok(Walk::Seek(grants::memberships(holder, &subject).end));
                 }
-                // The strongest come first.
+                // Tuples sort by relation, strongest first.
                 if tuple.of.relation > relation || seen == PERMISSION_BREADTH_MAX {
                     return Ok(Walk::Stop);
                 }
@@ -422,7 +434,8 @@ impl<'r> Near<'r> {
     }
 }
 
-/// Whether all who act for `home` have a relation to what is at a path of another tenant's tree, and until somebody revokes it.
+/// Whether the keys and managers of `home` have `relation`, without expiry, to a path in another tenant's
+/// tree.
 pub(crate) fn is_open_to(
     rows: &dyn Rows,
     (tenant, path): (TenantId, &str),
@@ -434,13 +447,14 @@ pub(crate) fn is_open_to(
     Ok(near.at(EntryPath::parse(path)?, true)?.has(relation, u64::MAX)?)
 }
 
-/// All who act for a tenant: who have a key of its own, and its managers.
+/// The set of principals that act for a tenant: its own keys and its managers.
 pub(super) fn members_of(tenant: TenantId) -> Userset {
     let object = Object { kind: Kind::Tenant, id: Id(*tenant.as_bytes()) };
     Userset { object, relation: Relation::MEMBER }
 }
 
-/// What is there of a path and the directories above it, from the innermost outwards. A directory may be named without its slash.
+/// Returns the existing entries at a path and its ancestors, from the innermost outwards. A directory may be
+/// named without its slash.
 pub(super) fn around(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -454,7 +468,7 @@ pub(super) fn around(
         found.extend(row.map(|row| (name, row)));
         Ok(!found.is_empty())
     };
-    // A name is a file's or a directory's, and never both.
+    // A name belongs to either a file or a directory, never both.
     if itself && !look(text.to_owned())? && !path.is_directory() {
         look(format!("{text}/"))?;
     }
@@ -471,7 +485,7 @@ impl Tuples for Near<'_> {
     type Error = RowsError;
 
     fn find(&self, tuple: &Tuple) -> Result<Option<Grant>, RowsError> {
-        // A key is its tenant's, and no row says so once more. Groups were looked for before.
+        // Tenant membership is implied by the token and has no row. Groups were resolved beforehand.
         if let Some(is_member) = self.somebody.is_member(&tuple.of, &tuple.subject) {
             return Ok(is_member.then(Grant::default));
         }
@@ -496,7 +510,8 @@ impl Tuples for Near<'_> {
             page.extend(parent.map(|step| (subject(step), Grant::default())));
             return Ok(());
         }
-        // What names others is not looked at: a check costs the same, however many are let in.
+        // Look up only this principal's subjects, so that a check's cost does not depend on the number of
+        // grantees.
         if !self.is_granted(&of.object) {
             return Ok(());
         }
@@ -506,7 +521,8 @@ impl Tuples for Near<'_> {
             if !is_wanted || page.len() >= max || after.is_some_and(|after| *after >= subject) {
                 continue;
             }
-            // Of all that he is only groups may be many. The model excludes nobody: what is not looked at any more lets nobody in.
+            // Only groups can be numerous, so only they use the read budget. The model has no exclusions, so
+            // skipping a group never grants access.
             if matches!(subject, Subject::Set(set) if set.object.kind == Kind::Group) {
                 is_over = is_over || !self.somebody.looks.take(self.rows)?;
                 if is_over {

@@ -1,7 +1,8 @@
-//! Permissions: what tenants let others do in their trees, as relationship tuples (docs/design/access-control.md).
+//! Permissions: the access that tenants grant in their trees, stored as relationship tuples
+//! (docs/design/access-control.md).
 //!
-//! A tuple names the entry by its id, which it has as long as it is there: a renamed file keeps its grants, and what takes the place of a
-//! removed one has none.
+//! A tuple names an entry by its permanent id. A renamed file therefore keeps its grants, and a new entry at
+//! a deleted entry's path has none.
 
 use std::fmt;
 use std::ops::Range;
@@ -39,40 +40,36 @@ pub use guest::{Need, Visitor, enter, enter_for, visit};
 pub use sight::Sight;
 use somebody::Somebody;
 
-/// The relations that are granted, the strongest first.
+/// The relations that can be granted, strongest first.
 const GRANTED: [Relation; 3] = [Relation::OWNER, Relation::EDITOR, Relation::VIEWER];
 
-/// Lets somebody do something, or no longer.
+/// Grants or revokes a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permit {
-    /// Where. Names the entry that is there when this is applied.
+    /// Refers to the entry that has this path when the command is applied.
     pub path: String,
-    /// Whom.
     pub to: Grantee,
-    /// What.
     pub change: PermitChange,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
-/// Whom something is granted to.
+/// The recipient of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grantee {
-    /// Whoever has a token.
+    /// Every authenticated caller.
     Everybody,
-    /// All keys of a tenant.
+    /// A tenant's own keys and its managers.
     Tenant {
-        /// Its name or id.
+        /// The tenant's name or id.
         name: String,
     },
-    /// One key, one user or one group.
+    /// One key, user or group, by id.
     Key {
         /// The name or id of its tenant.
         tenant: String,
-        /// The principal behind it.
         principal: PrincipalId,
     },
-    /// A user or a group of the tree's own tenant.
+    /// A user or group of the tenant that owns the tree.
     Named(Named),
 }
 
@@ -87,24 +84,21 @@ impl fmt::Display for Grantee {
     }
 }
 
-/// What is granted, or no longer.
+/// A grant or a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PermitChange {
-    /// From now on.
     Grant {
-        /// Which relation.
         relation: Relation,
-        /// It holds only before this moment, in ms.
+        /// The grant is valid only before this time, in ms.
         expires_ms: Option<u64>,
     },
-    /// No longer.
     Revoke {
-        /// Which relation; none: all.
+        /// `None` revokes all relations.
         relation: Option<Relation>,
     },
 }
 
-/// The tenant of a name, or of an id that stands there instead.
+/// Looks up a tenant by name or id.
 pub(super) fn tenant_named(rows: &dyn Rows, name: &str) -> Result<Option<TenantId>, RowsError> {
     match name.parse::<TenantId>() {
         Ok(id) => Ok(read(rows, &keys::tenant(id))?.filter(|row: &TenantRow| !row.is_space()).map(|_| id)),
@@ -113,11 +107,11 @@ pub(super) fn tenant_named(rows: &dyn Rows, name: &str) -> Result<Option<TenantI
 }
 
 impl Grantee {
-    /// By what tuples in the tree of `tree` name them, and whose they are. A key, a user or a group that is named by its id may be gone: then
-    /// there are two ways in which tuples may have named it.
+    /// Returns the grantee's tenant and the subjects by which tuples in `tree` may name it. A principal given
+    /// by id may have been deleted, so both its user form and its group form are returned.
     ///
     /// # Errors
-    /// `not_found` where there is no such tenant, or nobody of that name.
+    /// `not_found` if the tenant, or a named user or group, does not exist.
     fn subjects(&self, rows: &dyn Rows, tree: TenantId) -> Applied<(TenantId, Vec<Subject>)> {
         let known = |name: &str| -> Applied<TenantId> {
             match tenant_named(rows, name)? {
@@ -141,10 +135,10 @@ impl Grantee {
         })
     }
 
-    /// The same of somebody who is there.
+    /// Returns the tenant and the one subject of an existing grantee.
     ///
     /// # Errors
-    /// Those of [`Grantee::subjects`]; `not_found` where the tenant has no such key, user or group.
+    /// Those of [`Grantee::subjects`]; `not_found` if the tenant has no such key, user or group.
     fn somebody(&self, rows: &dyn Rows, tree: TenantId) -> Applied<(TenantId, Subject)> {
         let (tenant, subjects) = self.subjects(rows, tree)?;
         let Self::Key { tenant: name, principal } = self else {
@@ -163,7 +157,7 @@ impl Grantee {
     }
 }
 
-/// What stands at a path. A directory may be named without its slash.
+/// Returns the entry at a path, with its exact path. A directory may be named without its slash.
 pub(super) fn named(rows: &dyn Rows, tenant: TenantId, path: &str) -> Applied<(String, EntryRow)> {
     let parsed = EntryPath::parse(path)?;
     let found = guest::around(rows, tenant, parsed, true)?.into_iter().next();
@@ -177,7 +171,7 @@ fn object_of(row: &EntryRow) -> Object {
     Object { kind: Kind::Entry, id: Id(*row.id.as_bytes()) }
 }
 
-/// Grants something, or takes it back. Whoever asks may: see [`Visitor::may_act`].
+/// Applies a grant or revocation. The caller is already authorised: see [`Visitor::may_act`].
 pub(super) fn permit(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Permit) -> Applied<Answer> {
     let tenant = who.tenant;
     let (path, row) = named(context.batch, tenant, &wanted.path)?;
@@ -216,7 +210,7 @@ pub(super) fn permit(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Per
         }
         PermitChange::Revoke { relation } => {
             may_grant(context.batch, (tenant, &path), &wanted.to, None)?;
-            // What a revoked key was granted stands there until somebody takes it back.
+            // A revoked key's grants remain until they are revoked too, so the grantee need not exist.
             let (_, subjects) = wanted.to.subjects(context.batch, tenant)?;
             let mut revoked = false;
             for relation in GRANTED.into_iter().filter(|one| relation.is_none_or(|wanted| wanted == *one)) {
@@ -257,7 +251,7 @@ fn make(context: &mut Context<'_, '_>, tenant: TenantId, tuple: &Tuple, row: Gra
         let text = format!("{GRANTS_PER_ENTRY_MAX} grants name {:?} already: revoke some", row.path);
         return refuse(ErrorCode::TooLarge, text);
     }
-    // It may have had another end.
+    // An existing tuple may have a different expiry.
     remove(context, key.clone())?;
     if let Some(end) = row.expires_ms {
         context.batch.put(grants::grants_end(end, &key), &Mark);
@@ -267,7 +261,7 @@ fn make(context: &mut Context<'_, '_>, tenant: TenantId, tuple: &Tuple, row: Gra
     Ok(())
 }
 
-/// Says what a member of a shared namespace may do on its root, and takes back what was said before.
+/// Sets a member's relation to the root of a shared namespace, replacing the previous one.
 pub(super) fn let_in(
     context: &mut Context<'_, '_>,
     by: PrincipalId,
@@ -289,12 +283,12 @@ pub(super) fn let_in(
     Ok(())
 }
 
-/// All that a tenant has in the tree of another.
+/// The key range of all grants to the tenant `holder` in another tree.
 pub(super) fn held_in(tree: TenantId, holder: TenantId) -> Range<Key> {
     grants::held_by(holder, tree, &Subject::Set(guest::members_of(holder)))
 }
 
-/// Takes back all that a tenant has in a shared namespace: no more than one command should do.
+/// Revokes all of a member's grants in a shared namespace. Their number is limited to fit one command.
 pub(super) fn put_out(
     context: &mut Context<'_, '_>,
     space: TenantId,
@@ -307,7 +301,7 @@ pub(super) fn put_out(
     Ok(())
 }
 
-/// Removes a tuple in both orders, and its end. Says whether it was there.
+/// Removes a tuple's two rows and its expiry row. Returns whether it existed.
 fn remove(context: &mut Context<'_, '_>, key: Key) -> Result<bool, RowsError> {
     let Some(row) = context.read::<GrantRow>(&key)? else { return Ok(false) };
     let (tenant, tuple) = grants::granted(&key).ok_or_else(|| RowsError::cut_short(Family::Grant))?;
@@ -319,7 +313,7 @@ fn remove(context: &mut Context<'_, '_>, key: Key) -> Result<bool, RowsError> {
     Ok(true)
 }
 
-/// What an entry that goes away was granted goes soon: there may be much of it.
+/// Queues a deleted entry's grants for background removal, since there may be many.
 pub(super) fn forget_entry(context: &mut Context<'_, '_>, tenant: TenantId, row: &EntryRow) {
     if row.is_granted() {
         let front = grants::grants_on(tenant, &object_of(row)).start;
@@ -327,7 +321,7 @@ pub(super) fn forget_entry(context: &mut Context<'_, '_>, tenant: TenantId, row:
     }
 }
 
-/// Removes tuples whose time is over, or whose entry is gone.
+/// Removes tuples that have expired or whose entry was deleted.
 pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
     let over =
         keys_of(context.batch, &keys::until(Family::GrantEnds, context.log_ms), Order::Forward, *left)?;
@@ -349,7 +343,8 @@ pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<
     Ok(())
 }
 
-/// Removes some tuples of a deleted tenant: of its entries, and those by which its keys opened others'. Says how many.
+/// Removes a batch of a deleted tenant's tuples: first those in its tree, then those that it held in other
+/// trees. Returns the number removed.
 pub(super) fn forget_tenant(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<usize, RowsError> {
     let made = keys_of(context.batch, &grants::grants_in(tenant), Order::Forward, DELETE_BATCH_MAX)?;
     let mut done = made.len();
@@ -368,7 +363,7 @@ pub(super) fn forget_tenant(context: &mut Context<'_, '_>, tenant: TenantId) -> 
     Ok(done)
 }
 
-/// A tenant's name, for people; that of one that is being removed is gone.
+/// A tenant's name for display. Falls back to the id for a deleted tenant.
 pub(super) fn name_of(rows: &dyn Rows, tenant: TenantId) -> Result<String, RowsError> {
     let row: Option<TenantRow> = read(rows, &keys::tenant(tenant))?;
     Ok(row.map_or_else(|| tenant.to_string(), |row| row.name))

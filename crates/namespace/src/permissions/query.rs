@@ -1,4 +1,4 @@
-//! What is granted, for those who may know it.
+//! Queries that list and check permissions.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, TenantId};
@@ -20,62 +20,64 @@ use crate::schema::{grants, people};
 use crate::spaces::is_space;
 use crate::tenants::keys_behind;
 
-/// Something that is granted.
+/// A grant as shown in listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantInfo {
-    /// On what: where that is, or was when it was granted. See [`WhichGrants`].
+    /// The entry's current path, or its path when the grant was made. See [`WhichGrants`].
     pub path: String,
-    /// Which relation.
     pub relation: Relation,
-    /// To whom, by the name of the tenant.
+    /// The grantee, with its tenant given by name.
     pub to: Grantee,
-    /// Until when, in ms.
+    /// When the grant expires, in ms.
     pub expires_ms: Option<u64>,
-    /// Since when, in ms.
+    /// When the grant was made, in ms.
     pub made_ms: u64,
-    /// By whom.
+    /// The principal that made the grant.
     pub by: PrincipalId,
 }
 
-/// Which grants are asked for.
+/// Selects the grants to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichGrants {
-    /// Those on what is at a path, and on the directories above it, from there outwards.
+    /// The grants on a path and its ancestors, from the innermost outwards.
     At(String),
-    /// All of the tree, in no order, each with the path that it had then; after the cursor.
+    /// All grants of the tree after this cursor, in unspecified order. Each shows its path at the time of the
+    /// grant.
     All(Vec<u8>),
 }
 
-/// A page of grants, and where the next one begins.
+/// A page of grants, and the cursor for the next page.
 pub type GrantsPage = (Vec<GrantInfo>, Option<Vec<u8>>);
 
-/// The tenant of a name, where the caller may see what is at a path of its tree.
+/// Resolves a tenant's name, provided that the caller may read `path` in its tree.
 ///
 /// # Errors
-/// `not_found`, the same whether or not there is such a tenant or path; only administrators hear more.
+/// `not_found`, whether or not the tenant or path exists. Only administrators get more detail.
 pub fn open(rows: &dyn Rows, token: &TokenHash, name: &str, path: &str) -> Applied<TenantId> {
     let tree = tree_named(rows, token, name)?;
     let who = enter_for(rows, Caller { token: *token, tree }, Need::Read(path))?;
     Ok(who.tenant)
 }
 
-/// The tree of a tenant by its name or id; `None`: it is the caller's own. Whether it is open to him is found out with what he wants there.
+/// Resolves a tenant's name or id to a tree, or to `None` for the caller's own. Access is checked later, with
+/// the operation.
 ///
 /// # Errors
-/// `unauthenticated`; `not_found` to administrators.
+/// `unauthenticated`; `not_found`, for administrators only, if the tenant does not exist.
 pub fn tree_named(rows: &dyn Rows, token: &TokenHash, name: &str) -> Applied<Option<TenantId>> {
     let who = authenticate(rows, token)?;
     match tenant_named(rows, name)? {
         None if who.administrator => refuse(ErrorCode::NotFound, format!("there is no tenant {name:?}")),
-        // An id that nobody has: the rest is as for a tenant that lets nobody in.
+        // An unknown name maps to an unused id, which behaves like a tenant that grants nothing.
         found => Ok(Some(found.unwrap_or(grants::NOBODYS)).filter(|tree| *tree != who.tenant)),
     }
 }
 
-/// Whether the caller, or somebody else, has a relation to what is at a path.
+/// Whether the caller, or the grantee `other`, has `relation` to the entry at a path.
 ///
 /// # Errors
-/// `not_found` where the caller may not know; `forbidden` where it asks for others and may not let them.
+/// `not_found` if the caller may not see the path; `forbidden` if it asks about `other` but may not grant
+/// there.
 pub fn check(
     rows: &dyn Rows,
     caller: Caller,
@@ -105,18 +107,19 @@ pub fn check(
             (Somebody::named(rows, home, subject)?, access_of(rows, home, other)?)
         }
     };
-    // A key that may only read changes nothing anywhere.
+    // A read-only key cannot write anywhere.
     if !may_change(access) || (somebody.home == who.tenant && somebody.acts_for_tenant()) {
         return Ok(may_change(access));
     }
     let (path, tree) = (EntryPath::parse(path)?, Tree::of(rows, who.tenant)?);
     let near = Near::of(&tree, who.tenant, &somebody);
-    // As who does it is let in: he may what is said here, and no more.
+    // Use the same steps as the real access check, so that the results agree.
     let Some(held) = near.any(Relation::VIEWER, now_ms)? else { return Ok(false) };
     Ok(near.at(path, true)?.has_by(&held, relation, now_ms)?)
 }
 
-/// What the keys of a tenant's own principal may do at all. Users, groups and tenants may have others tomorrow.
+/// The access limit of a tenant's own key. Users, groups and tenants count as writable, since they can get
+/// new keys.
 fn access_of(rows: &dyn Rows, home: TenantId, whom: &Grantee) -> Result<Access, RowsError> {
     let Grantee::Key { principal, .. } = whom else { return Ok(Access::Write) };
     if rows.get(&people::principal(home, *principal))?.is_some() {
@@ -127,10 +130,10 @@ fn access_of(rows: &dyn Rows, home: TenantId, whom: &Grantee) -> Result<Access, 
     Ok(if may_write { Access::Write } else { Access::Read })
 }
 
-/// What is granted. Other tenants that are owners are told of no directory above their own.
+/// Lists grants. An owner from another tenant sees none above the directories that it owns.
 ///
 /// # Errors
-/// `not_found` or `forbidden` to all but the tree's own tenant, administrators and owners.
+/// `not_found` or `forbidden` unless the caller is the tree's tenant, an administrator or an owner.
 pub fn list(rows: &dyn Rows, caller: Caller, which: &WhichGrants) -> Applied<GrantsPage> {
     let path = match which {
         WhichGrants::At(path) => path.as_str(),
@@ -139,7 +142,7 @@ pub fn list(rows: &dyn Rows, caller: Caller, which: &WhichGrants) -> Applied<Gra
     let visitor = visit(rows, caller)?;
     visitor.may_now(rows, Need::Share(path))?;
     let (tenant, mut found) = (visitor.who.tenant, Vec::new());
-    // Who belongs to the tenant is not for others to find out.
+    // Other tenants must not learn the names of this tenant's users and groups.
     let named = (visitor.guest_of.is_none_or(|home| home == tenant)).then_some(tenant);
     match which {
         WhichGrants::At(path) => {
@@ -175,8 +178,8 @@ pub fn list(rows: &dyn Rows, caller: Caller, which: &WhichGrants) -> Applied<Gra
     }
 }
 
-/// Adds at most `max` grants of a range. Gives the key of the last one where there are more. `named`: of which tenant users and groups are
-/// told by their names.
+/// Appends up to `max` grants from a range. Returns the last key if there are more. Only users and groups of
+/// the tenant `named` are shown by name.
 fn page(
     rows: &dyn Rows,
     range: std::ops::Range<Key>,

@@ -1,4 +1,5 @@
-//! What somebody sees of a tree, as readers remember it: whoever reads one file of a directory mostly reads more (docs/design/access-control.md).
+//! Keys and values of the permission decision cache. Decisions are cached per directory, because a caller
+//! that reads one file usually reads others beside it (docs/design/access-control.md).
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::Relation;
@@ -12,32 +13,32 @@ use crate::schema::keys::{self, Key};
 use crate::schema::values::Role;
 use crate::spaces::is_space;
 
-/// Somebody who may see a directory, or may not.
+/// A key of the decision cache: a principal and a directory that it may or may not view.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Sight {
-    /// His own tenant.
+    /// The principal's own tenant.
     home: TenantId,
-    /// Himself.
     principal: PrincipalId,
-    /// What he is to his tenant.
+    /// The principal's role, if it is a user.
     user: Option<Role>,
-    /// The directory, by its key.
+    /// The key of the directory's entry.
     pub directory: Key,
 }
 
-/// The directory that a path names, or in which what it names is.
+/// The directory that a path names, or the parent directory of a file path.
 fn directory_of(path: &str) -> &str {
     path.rfind('/').and_then(|slash| path.get(..=slash)).unwrap_or_default()
 }
 
 impl Visitor {
-    /// What is remembered of the visitor, who comes from `home`, and a path.
+    /// The cache key for this caller, whose tenant is `home`, and a path.
     pub fn sight(&self, home: TenantId, path: &str) -> Sight {
         let directory = keys::entry(self.who.tenant, directory_of(path).as_bytes());
         Sight { home, principal: self.who.principal, user: self.who.user, directory }
     }
 
-    /// Whether it is known that the visitor may see what is at a path: others are asked for more than that file.
+    /// Whether the caller has full access or a cached decision to read `path`. Other callers need a check
+    /// that reads more than the file's row.
     pub fn is_known_to_see(&self, rows: &dyn Rows, path: &str) -> bool {
         match self.guest_of {
             Some(home) => rows.sees(&self.sight(home, path)) == Some(true),
@@ -45,16 +46,17 @@ impl Visitor {
         }
     }
 
-    /// Whether the visitor sees the directory of a path until somebody changes that, and so whatever is in it. `tree`: with each entry under its path.
+    /// Whether the caller may view the path's directory, and so all its contents, until a permission changes.
+    /// `tree` must have the pending-rename overlay applied.
     pub(super) fn sees_for_good(&self, tree: &dyn Rows, home: TenantId, path: &str) -> Applied<bool> {
         let tenant = self.who.tenant;
         if self.who.is_members() && home != tenant && is_space(tree, tenant)? {
-            // What he may do there rests on the tree of his own tenant, too.
+            // An ordinary user's access there also depends on the tree of the user's own tenant.
             return Ok(false);
         }
         let somebody = Somebody::behind(tree, home, &self.who)?;
         let near = Near::of(tree, tenant, &somebody).at(EntryPath::parse(directory_of(path))?, true)?;
-        // What ends some day does not count.
+        // Grants with an expiry do not count.
         Ok(near.has(Relation::VIEWER, u64::MAX)?)
     }
 }

@@ -1,4 +1,4 @@
-//! By which names tuples may speak of somebody: everybody, his tenant, his groups, himself.
+//! The tuple subjects that match a principal: `Everybody`, its tenant, its groups and the principal itself.
 
 use std::cell::Cell;
 
@@ -14,11 +14,11 @@ use crate::schema::grants::NOBODYS;
 use crate::schema::people::principal;
 use crate::schema::values::{PrincipalRow, Role, Sort, TokenRow};
 
-/// From this version of what commands do on there are only so many [`Looks`].
+/// First state-machine version that enforces the [`Looks`] budget.
 pub(super) const BOUNDED_SINCE: u8 = 5;
 
-/// Rows that may still be looked at to find out in which groups somebody is, and what names these. Commands are checked one after the other: who is in
-/// very many groups would else keep all others waiting who write.
+/// A read budget: the rows that may still be read to find a principal's groups and their grants. Commands are
+/// checked serially, so without it a member of very many groups would delay all other writers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Looks(Cell<u32>);
 
@@ -29,12 +29,9 @@ impl Default for Looks {
 }
 
 impl Looks {
-    /// Takes one. `false`: none is left, and what was not looked at gives nobody anything.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Takes one read from the budget. Returns `false` if it is exhausted; unread rows then grant no access.
     pub fn take(&self, rows: &dyn Rows) -> Result<bool, RowsError> {
-        // Only here: else each check would pay for the question.
+        // Read the version only when the budget runs out, so that ordinary checks do not pay for it.
         if self.0.get() == 0 && version_in_use(rows, u8::MAX)? < BOUNDED_SINCE {
             self.0.set(u32::MAX);
         }
@@ -44,40 +41,36 @@ impl Looks {
     }
 }
 
-/// Somebody whose permissions are asked for.
+/// The principal of a permission check, with its tenant and groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Somebody {
-    /// His tenant.
+    /// The principal's own tenant.
     pub home: TenantId,
-    /// Himself.
     principal: Id,
-    /// Whether he acts for his tenant, so that what it was granted is his. Its own keys and its managers do.
+    /// Whether grants to the tenant apply to this principal, as they do to the tenant's own keys and
+    /// managers.
     acts_for_tenant: bool,
-    /// The groups that he is in, in the order of their ids.
+    /// The principal's groups, sorted by id.
     groups: Vec<Id>,
-    /// What the search for these has left.
+    /// The read budget left after finding the groups.
     pub looks: Looks,
 }
 
 impl Somebody {
-    /// Whoever has a token of `home`. The tenant in its row may be another, whose tree is meant.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Builds the principal for a token of `home`. `who.tenant` may differ from `home`, since it names the
+    /// addressed tree.
     pub fn behind(rows: &dyn Rows, home: TenantId, who: &TokenRow) -> Result<Self, RowsError> {
         let (principal, looks) = (Id(*who.principal.as_bytes()), Looks::default());
         let groups = match who.user {
-            // Only users are in groups: others pay nothing for them.
+            // Only users can be in groups, so other principals skip the lookup.
             None => Vec::new(),
             Some(_) => groups_of(rows, home, Subject::Principal(principal), &looks)?,
         };
         Ok(Self { home, principal, acts_for_tenant: !who.is_members(), groups, looks })
     }
 
-    /// Whomever a subject of `home` stands for. Of a tenant, or a group: somebody in it whom nothing else names.
-    ///
-    /// # Errors
-    /// When rows can't be read.
+    /// Builds the principal that a subject of `home` represents. For a tenant or group, that is an anonymous
+    /// member with no grants of its own.
     pub fn named(rows: &dyn Rows, home: TenantId, subject: Subject) -> Result<Self, RowsError> {
         let (nobody, looks) = (Id([0; 16]), Looks::default());
         let Some(id) = principal_in(&subject) else {
@@ -95,17 +88,16 @@ impl Somebody {
         Ok(Self { home, principal, acts_for_tenant, groups, looks })
     }
 
-    /// Himself.
     pub fn principal(&self) -> Id {
         self.principal
     }
 
-    /// Whether all of the tenant's own tree is open to him.
+    /// Whether the principal has full access to its own tenant's tree.
     pub fn acts_for_tenant(&self) -> bool {
         self.acts_for_tenant
     }
 
-    /// The subjects that he is, in their order, and whose they are.
+    /// The subjects that match this principal, in sort order, each with its tenant.
     pub fn subjects(&self) -> impl Iterator<Item = (TenantId, Subject)> + '_ {
         let tenant = self.acts_for_tenant.then(|| Subject::Set(members_of(self.home)));
         let groups = self.groups.iter().map(|id| Subject::Set(members_of_group(*id)));
@@ -113,7 +105,8 @@ impl Somebody {
         [(NOBODYS, Subject::Everybody)].into_iter().chain(own.map(|subject| (self.home, subject)))
     }
 
-    /// Whether a tuple of a tenant or a group says that he is in it, where `of` is such a set.
+    /// If `of` is a tenant or group set, returns whether `subject` is this principal and belongs to the set.
+    /// Returns `None` for other sets.
     pub fn is_member(&self, of: &Userset, subject: &Subject) -> Option<bool> {
         let is_in = match of.object.kind {
             Kind::Tenant => self.acts_for_tenant && *of == members_of(self.home),

@@ -1,4 +1,4 @@
-//! What is kept of the audit log: keys and values. See [`super::keys`] and [`super::values`].
+//! Keys and values of the audit log. See [`super::keys`] and [`super::values`].
 
 use std::ops::Range;
 
@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::Row;
 
-/// A chain of the audit log.
+/// The key of a chain's `AuditChainRow`.
 pub fn audit_chain(chain: Chain) -> Key {
     key(Family::AuditChain, &[chain.tenant.as_bytes(), &[chain.stream as u8]])
 }
 
-/// The chains of one tenant.
+/// All chains of one tenant.
 pub fn audit_chains(tenant: TenantId) -> Range<Key> {
     under(key(Family::AuditChain, &[tenant.as_bytes()]))
 }
 
-/// A record of the audit log.
+/// The key of an audit record.
 pub fn audit_record(chain: Chain, number: u64) -> Key {
     key(Family::AuditRecord, &[chain.tenant.as_bytes(), &[chain.stream as u8], &number.to_be_bytes()])
 }
@@ -29,7 +29,7 @@ pub fn audit_number(key: &[u8]) -> Option<u64> {
     key.get(1 + ID_BYTES + 1..)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// A chain, by the time of its oldest record.
+/// The expiry index key of a chain, ordered by the time of its oldest record.
 pub fn audit_expiry(ms: u64, chain: Chain) -> Key {
     key(Family::AuditExpiry, &[&ms.to_be_bytes(), chain.tenant.as_bytes(), &[chain.stream as u8]])
 }
@@ -42,38 +42,38 @@ pub fn chain_in(key: &[u8]) -> Option<Chain> {
     Some(Chain { tenant: TenantId::from_slice(tenant)?, stream: Stream::of(stream)? })
 }
 
-/// How far a chain goes.
+/// The two ends of a chain's retained records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditChainRow {
-    /// Its last record.
+    /// The newest record.
     pub head: Head,
-    /// The last record that is not kept any more. What comes after it is linked to it.
+    /// The newest expired record, to which the oldest retained record links.
     pub dropped: Head,
-    /// When the last record was written, in ms: none is older than the one before it.
+    /// The time of the newest record, in ms. Timestamps never decrease along a chain.
     pub last_ms: u64,
-    /// When the oldest one was that is kept; it stands so in the key of [`audit_expiry`].
+    /// The time of the oldest retained record, as in the key of [`audit_expiry`].
     pub oldest_ms: u64,
 }
 
 impl AuditChainRow {
-    /// Without records.
+    /// An empty chain.
     pub fn new(chain: Chain) -> Self {
         let none = Head::of_none(chain);
         Self { head: none, dropped: none, last_ms: 0, oldest_ms: 0 }
     }
 
-    /// How many records are kept.
+    /// The number of retained records.
     pub fn kept(&self) -> u64 {
         self.head.number.saturating_sub(self.dropped.number)
     }
 }
 
-/// A record.
+/// A stored audit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRow {
-    /// When it was written, in ms. It is kept from then on.
+    /// When the record was written, in ms. Its retention period starts then.
     pub ms: u64,
-    /// What is verified.
+    /// The encoded record with its chain hashes.
     pub sealed: Sealed,
 }
 

@@ -1,27 +1,26 @@
-//! What is kept of backups. See [`super::values`].
+//! Rows that record backups. See [`super::values`].
 
 use hay_common::ids::BackupId;
 use serde::{Deserialize, Serialize};
 
 use super::values::Row;
 
-/// A backup of the metadata that is kept somewhere.
+/// A retained metadata backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRow {
-    /// The log time when it was begun. What was condemned since then it may still refer to.
+    /// The log time at which the backup began. It may reference copies marked for deletion since then.
     pub since_ms: u64,
-    /// When that was for people, in ms since 1970.
+    /// The start time shown to users, in ms since the Unix epoch.
     pub taken_ms: u64,
-    /// Forgotten then, in log time; `None`: only when somebody says so.
+    /// The expiry, in log time. With `None`, the backup is kept until it is released.
     pub expires_ms: Option<u64>,
 }
 
-/// That these metadata came back from a backup.
+/// Records that the metadata was restored from a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredRow {
-    /// Which one.
     pub backup: BackupId,
-    /// Drawn then: what was given out before is none of these metadata's.
+    /// A random number drawn at the restore. It invalidates change-feed cursors issued earlier.
     pub incarnation: u128,
 }
 

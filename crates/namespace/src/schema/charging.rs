@@ -1,4 +1,5 @@
-//! What is kept of what tenants used, of who pays for what, and of contents that came by shares. See [`super::keys`] and [`super::values`].
+//! Keys and values for usage metering, charging and imported contents. See [`super::keys`] and
+//! [`super::values`].
 
 use std::ops::Range;
 
@@ -9,48 +10,48 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
 use super::values::{DecodeRowError, Row, decode_current};
 
-/// How tenants are charged.
+/// The key of the `ChargingRow`.
 pub fn charging() -> Key {
     key(Family::Charging, &[])
 }
 
-/// What a tenant used on the day that began at `day_ms`.
+/// The key of a tenant's usage for the day that began at `day_ms`.
 pub fn usage_day(day_ms: u64, tenant: TenantId) -> Key {
     key(Family::UsageDay, &[&day_ms.to_be_bytes(), tenant.as_bytes()])
 }
 
-/// All contents that a tenant has.
+/// All contents that a tenant references.
 pub fn owned(tenant: TenantId) -> Range<Key> {
     under(key(Family::Own, &[tenant.as_bytes()]))
 }
 
-/// The content in a key of [`super::keys::own`].
+/// The content hash in a key of [`super::keys::own`].
 pub fn owned_content(key: &[u8]) -> Option<ContentHash> {
     ContentHash::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
-/// From which side a tenant sees a content that came by a share.
+/// The direction of an import, from one tenant's point of view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Side {
-    /// It has it from another tenant.
+    /// This tenant imported the content from the other.
     From = 0,
-    /// Another tenant has it from it.
+    /// The other tenant imported the content from this one.
     To = 1,
 }
 
-/// A content that `tenant` has in common with another one, by a share.
+/// The index key of a content imported between `tenant` and `other`.
 pub fn shared_content(tenant: TenantId, side: Side, hash: &ContentHash, other: TenantId) -> Key {
     key(Family::SharedContent, &[tenant.as_bytes(), &[side as u8], &hash.0, other.as_bytes()])
 }
 
-/// All of them from one side, or those with one content.
+/// All of a tenant's index keys in one direction, optionally for one content.
 pub fn shared_contents(tenant: TenantId, side: Side, hash: Option<&ContentHash>) -> Range<Key> {
     let hash = hash.map_or(&[][..], |hash| &hash.0);
     under(key(Family::SharedContent, &[tenant.as_bytes(), &[side as u8], hash]))
 }
 
-/// What comes after the side in a key of [`shared_content`]: a place among them.
+/// The part of a [`shared_content`] key after the direction, used as a cursor.
 pub fn shared_place(key: &[u8]) -> &[u8] {
     key.get(1 + ID_BYTES + 1..).unwrap_or_default()
 }
@@ -61,23 +62,23 @@ pub fn shared_with(key: &[u8]) -> Option<(ContentHash, TenantId)> {
     Some((ContentHash::from_slice(hash)?, TenantId::from_slice(other)?))
 }
 
-/// What a tenant has of a content.
+/// A tenant's references to one content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnRow {
-    /// Entries and chunks of manifests that count on it. Never 0.
+    /// Number of entries and manifest chunks that reference the content. Never 0.
     pub references: u64,
-    /// Bytes of the content.
+    /// Size of the content in bytes.
     pub size: u32,
-    /// The copy that is read.
+    /// The copy that the tenant reads.
     pub copy: CopyId,
-    /// Since when the tenant has it, in ms. 0: since before anybody noted that.
+    /// When the tenant acquired the content, in ms. 0 if that was before the time was recorded.
     pub since_ms: u64,
-    /// The tenant that it was imported from, if it was.
+    /// The tenant from which the content was imported, if any.
     pub from: Option<TenantId>,
 }
 
 impl OwnRow {
-    /// With one reference.
+    /// A row with one reference.
     pub fn new(size: u32, copy: CopyId, since_ms: u64) -> Self {
         Self { references: 1, size, copy, since_ms, from: None }
     }
@@ -87,7 +88,8 @@ impl Row for OwnRow {
     const NAME: &'static str = "own";
     const VERSION: u8 = 2;
 
-    /// Where nobody noted since when it is version 1 as ever: older filers beside this one write the same.
+    /// A row without an acquisition time or origin is still encoded as version 1, so that older filers in the
+    /// same group write identical bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { references, size, copy, since_ms, from } = self;
         let start = |version| {
@@ -99,7 +101,7 @@ impl Row for OwnRow {
             (0, None) => postcard::to_extend(&(references, size, copy), start(1)),
             _ => postcard::to_extend(self, start(Self::VERSION)),
         };
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
     }
 
@@ -114,95 +116,93 @@ impl Row for OwnRow {
     }
 }
 
-/// What a tenant used on a day, or has since it began.
+/// A tenant's usage for one day, or for the day so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Day {
-    /// Bytes of its files, times the milliseconds for which it had them.
+    /// File bytes integrated over time, in byte-milliseconds.
     pub stored: u128,
-    /// The same of bytes that it pays for.
+    /// Chargeable bytes integrated over time, in byte-milliseconds.
     pub charged: u128,
-    /// Bytes of its files when the day ended.
+    /// File bytes at the end of the day.
     pub bytes: u64,
-    /// Its files when the day ended.
+    /// Number of files at the end of the day.
     pub files: u64,
-    /// Bytes that it imported from others.
+    /// Bytes that the tenant imported from others.
     pub shared_in: u64,
-    /// Bytes that others imported from it.
+    /// Bytes that others imported from the tenant.
     pub shared_out: u64,
 }
 
-/// Counts what a tenant uses. Stands in the row of its usage.
+/// A tenant's usage meter. Part of its usage row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meter {
-    /// Up to this log time all is counted.
+    /// The log time up to which usage has been counted.
     pub until_ms: u64,
-    /// Since the day of that began.
+    /// Usage since the start of the day that contains `until_ms`.
     pub day: Day,
-    /// So many bytes it pays for; `None`: for those of its files.
+    /// The chargeable bytes. `None` means the bytes of the tenant's own files.
     pub paid: Option<u64>,
-    /// Which reckoning that is from. 0: none.
+    /// The charging round that produced `paid`, or 0 for none.
     pub round: u64,
-    /// What a further one has found so far.
+    /// The partial result of a later round.
     pub found: Option<Found>,
 }
 
 impl Meter {
-    /// One that begins at a log time.
+    /// A meter that starts at log time `ms`.
     pub fn since(ms: u64) -> Self {
         Self { until_ms: ms, day: Day::default(), paid: None, round: 0, found: None }
     }
 }
 
-/// What a tenant pays for by a reckoning that is under way.
+/// A tenant's chargeable bytes so far in a charging round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
-    /// Which reckoning.
     pub round: u64,
-    /// Bytes.
     pub bytes: u64,
 }
 
-/// How tenants are charged, and how far it is known what that comes to.
+/// The charging mode and the progress of the charging rounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChargingRow {
-    /// What administrators want.
+    /// The mode that administrators have set.
     pub mode: Charging,
-    /// Reckonings have numbers: the last that was begun.
+    /// The number of the last round that was started.
     pub begun: u64,
-    /// The last that came to its end, or what took its place. Tenants pay what it says.
+    /// The last round that completed, or the number taken by a switch to `full`. Tenants pay according to it.
     pub done: u64,
-    /// How that charges.
+    /// The mode of round `done`.
     pub by: Charging,
-    /// When that was, in log time.
+    /// When round `done` completed, in log time.
     pub done_ms: u64,
-    /// Where the one is that is under way.
+    /// The cursor of the round in progress.
     pub at: Option<Place>,
 }
 
-/// Where a reckoning is.
+/// The cursor of a charging round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// Which.
     pub round: u64,
-    /// What comes before this content is reckoned.
+    /// All contents before this hash have been processed.
     pub from: ContentHash,
-    /// So many commands have told already what those from there on cost.
+    /// Number of commands that have already recorded charges for the page that starts at `from`.
     pub part: u32,
 }
 
-/// Whom a share lets in.
+/// Who may import from a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShareType {
     /// Any tenant that has the reference.
     Public,
-    /// Those that it names.
+    /// Only the tenants that the share names.
     Explicit,
-    /// The members of a shared namespace. No row says so: the namespace has the content itself.
+    /// The members of a shared namespace. No row has this type, because the namespace holds the content
+    /// itself.
     Consortium,
 }
 
 impl ShareType {
-    /// What people call it.
+    /// The name shown to users.
     pub fn name(self) -> &'static str {
         match self {
             Self::Public => "public",
@@ -212,14 +212,14 @@ impl ShareType {
     }
 }
 
-/// A content that one tenant has from another. Either has such a row.
+/// A content that one tenant imported from another. Both tenants have such a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedContentRow {
-    /// Bytes of the content.
+    /// Size of the content in bytes.
     pub size: u32,
-    /// By what share it came.
+    /// The type of the share.
     pub by: ShareType,
-    /// When, in ms.
+    /// The time of the import, in ms.
     pub since_ms: u64,
 }
 

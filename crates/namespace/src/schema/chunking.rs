@@ -1,4 +1,4 @@
-//! How files are cut into chunks in a tenant's tree (docs/design/large-files.md).
+//! The stored chunking policies of a tenant's tree (docs/design/large-files.md).
 
 use hay_common::chunking::Chunking;
 use hay_common::ids::TenantId;
@@ -8,15 +8,15 @@ use super::keys::{Family, Key, key};
 use super::said::Said;
 use super::values::Row;
 
-/// What is said of the tree of a tenant.
+/// The key of a tree's `ChunkingRow`.
 pub fn chunking(tenant: TenantId) -> Key {
     key(Family::Chunking, &[tenant.as_bytes()])
 }
 
-/// How files are cut that come to a tree. It is there only while something is said.
+/// A tree's chunking policies. The row exists only while there is at least one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChunkingRow {
-    /// What is said of directories, in the order of their paths.
+    /// The per-directory policies, ordered by path.
     pub directories: Vec<Said<Chunking>>,
 }
 

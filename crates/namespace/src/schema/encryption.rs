@@ -1,5 +1,6 @@
-//! What is kept of encrypted contents (docs/design/encryption.md): the secrets that their keys follow from, what is said of trees, and who reads what others have
-//! encrypted. The secrets are wrapped: whoever has these rows alone can read none.
+//! Keys and values for encryption (docs/design/encryption.md): the secrets from which content keys are
+//! derived, the policies of trees, and importers' dependencies on other tenants' secrets. Secrets are stored
+//! wrapped, so these rows alone decrypt nothing.
 
 use std::ops::Range;
 
@@ -11,22 +12,22 @@ use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
 use super::said;
 use super::values::{Row, Sealed};
 
-/// A secret that keys of contents follow from.
+/// The row key of a secret (*domain key*).
 pub fn domain_key(id: DomainKeyId) -> Key {
     key(Family::DomainKey, &[id.as_bytes()])
 }
 
-/// The secret in a key of [`domain_key`].
+/// The secret's id in a key of [`domain_key`].
 pub fn domain_key_in(key: &[u8]) -> Option<DomainKeyId> {
     DomainKeyId::from_slice(key.get(1..)?)
 }
 
-/// That a copy has an encrypted needle of that key.
+/// The index key from an encrypted needle to its copy.
 pub fn sealed_needle(needle: NeedleKey, copy: CopyId) -> Key {
     key(Family::SealedNeedle, &[&needle.0.to_be_bytes(), copy.as_bytes()])
 }
 
-/// All copies with encrypted needles of one key.
+/// All encrypted copies with this needle key.
 pub fn sealed_needles(needle: NeedleKey) -> Range<Key> {
     under(key(Family::SealedNeedle, &[&needle.0.to_be_bytes()]))
 }
@@ -36,22 +37,22 @@ pub fn sealed_copy(key: &[u8]) -> Option<CopyId> {
     CopyId::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
-/// What is said of the tree of a tenant; `None`: the secret of the cluster.
+/// The key of a tree's `EncryptionRow`. `None` gives the row that names the cluster's secret.
 pub fn encryption(of: Option<TenantId>) -> Key {
     key(Family::Encryption, &[of.map_or([0; ID_BYTES], |tenant| *tenant.as_bytes()).as_slice()])
 }
 
-/// With what a tenant reads a content that another has encrypted.
+/// The key of the `OpenerRow` with which a tenant decrypts an imported content.
 pub fn opener(tenant: TenantId, hash: &ContentHash) -> Key {
     key(Family::Opener, &[tenant.as_bytes(), &hash.0])
 }
 
-/// That a tenant reads a content with the secret of another.
+/// The key that records a tenant's dependency on another tenant's secret for one content.
 pub fn borrowed(id: DomainKeyId, tenant: TenantId, hash: &ContentHash) -> Key {
     key(Family::Borrowed, &[id.as_bytes(), tenant.as_bytes(), &hash.0])
 }
 
-/// All that others read with a secret.
+/// All dependencies of other tenants on a secret.
 pub fn all_borrowed(id: DomainKeyId) -> Range<Key> {
     under(key(Family::Borrowed, &[id.as_bytes()]))
 }
@@ -64,53 +65,52 @@ pub fn borrowed_in(key: &[u8]) -> Option<(DomainKeyId, TenantId, ContentHash)> {
     Some((DomainKeyId::from_slice(id)?, TenantId::from_slice(tenant)?, hash))
 }
 
-/// A secret that keys of contents follow from.
+/// A secret from which content keys are derived.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainKeyRow {
-    /// Whose contents; `None`: all of the cluster that are to share copies.
+    /// The owning tenant. `None` is the cluster's secret, for contents that tenants may deduplicate.
     pub of: Option<TenantId>,
-    /// The name of the master key that opens it.
+    /// The name of the master key that wraps the secret.
     pub master: String,
-    /// The secret, wrapped.
+    /// The wrapped secret.
     pub secret: Sealed,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// Its tenant is gone. It goes when nobody reads anything with it any more.
+    /// The tenant is deleted. The secret is removed once no importer depends on it.
     pub is_retired: bool,
 }
 
 impl DomainKeyRow {
-    /// As gateways get it.
+    /// Converts the row to the form that gateways receive.
     pub fn wrapped(self, id: DomainKeyId) -> WrappedKey {
         WrappedKey { id, master: self.master, secret: self.secret.0 }
     }
 }
 
-/// How contents of a tree are kept.
+/// A tree's secret and encryption policies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EncryptionRow {
     /// The tenant's secret, once there is one.
     pub key: Option<DomainKeyId>,
-    /// What is said of directories, in the order of their paths.
+    /// The per-directory policies, ordered by path.
     pub directories: Vec<Said>,
 }
 
-/// How contents are kept that come to a directory.
+/// The encryption policy for new contents in a directory.
 pub type Said = said::Said<Encryption>;
 
-/// With what a tenant reads a content that another has encrypted.
+/// The keys with which a tenant decrypts a content that another tenant encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenerRow {
     /// The secret.
     pub by: DomainKeyId,
-    /// The content's key, wrapped with it. Empty: it follows from the secret.
+    /// The content key, wrapped with `by`. Empty if the content key is derived from `by`.
     pub content_key: Sealed,
 }
 
-/// What an encrypted needle holds.
+/// Maps an encrypted needle to its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedNeedleRow {
-    /// The content.
     pub hash: ContentHash,
 }
 

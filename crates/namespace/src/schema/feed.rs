@@ -1,4 +1,4 @@
-//! What is kept of changes, for those who follow a tenant's tree. See [`super::values`].
+//! Values of the change feed. See [`super::values`].
 
 use hay_common::ids::{ContentHash, EntryId};
 use serde::{Deserialize, Serialize};
@@ -6,85 +6,75 @@ use serde::{Deserialize, Serialize};
 use super::often::often;
 use super::values::{Content, Row};
 
-/// How many changes a tenant's tree has had.
+/// The range of change numbers in a tenant's feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FeedRow {
-    /// The number of the newest one. The first had 1, and none is left out.
+    /// The number of the newest change. Numbers start at 1 and have no gaps.
     pub last: u64,
-    /// Those up to this one are not kept any more.
+    /// Changes up to this number have expired.
     pub gone: u64,
 }
 
-/// A change of a tenant's tree.
+/// A change record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeRow {
-    /// When, in ms since 1970, on the clock of whoever proposed it, but never before the log time. It is kept from then on.
+    /// The proposer's clock, in ms since the Unix epoch, but never before log time. The retention period
+    /// starts then.
     pub ms: u64,
-    /// What.
     pub change: TreeChange,
 }
 
-/// What changed. Whoever applies these to a tree has the tree as it was after each commit.
+/// A change to a tree. Applying these in order reproduces the tree after each commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TreeChange {
-    /// A file is there: a new one, or another content under the same id.
+    /// A file was created, or its content was replaced under the same id.
     Put {
-        /// The entry.
         id: EntryId,
-        /// Where.
         path: String,
-        /// Whether nothing was there before.
+        /// Whether the file is new.
         created: bool,
-        /// Its content.
         file: FileSummary,
     },
-    /// A directory is there.
+    /// A directory was created.
     Made {
-        /// The entry.
         id: EntryId,
-        /// Where, with its slash.
+        /// Includes the trailing slash.
         path: String,
     },
-    /// A file is gone, or a directory with all that was below it.
+    /// A file was removed, or a directory with everything below it.
     Removed {
-        /// The entry.
         id: EntryId,
-        /// Where it was.
         path: String,
     },
-    /// A file, or a directory with all that is below it, has another name. What stood there is gone.
+    /// A file, or a directory with everything below it, was renamed. Any previous entry at the new path is
+    /// gone.
     Renamed {
-        /// The entry.
         id: EntryId,
-        /// The old name.
+        /// The old path.
         from: String,
-        /// The new one.
+        /// The new path.
         path: String,
-        /// Of a file, its content.
+        /// The content, if the entry is a file.
         file: Option<FileSummary>,
     },
-    /// A link is there.
+    /// A link was created.
     Linked {
-        /// The entry.
         id: EntryId,
-        /// Where.
         path: String,
     },
-    /// The mount of a shared namespace is there.
+    /// A shared namespace was mounted.
     Mounted {
-        /// The entry.
         id: EntryId,
-        /// Where.
         path: String,
     },
 }
 
-/// What is told of a file's content.
+/// The summary of a file's content in a change record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileSummary {
-    /// Its `content_hash`.
+    /// The file's `content_hash`.
     pub hash: ContentHash,
-    /// Its bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
@@ -96,7 +86,7 @@ impl FileSummary {
 }
 
 impl TreeChange {
-    /// The entry that it is about.
+    /// The id of the changed entry.
     pub fn id(&self) -> EntryId {
         match self {
             Self::Put { id, .. }
@@ -108,7 +98,8 @@ impl TreeChange {
         }
     }
 
-    /// Whether it concerns paths that begin with `prefix`. What becomes of a directory concerns all that is below it.
+    /// Whether the change affects paths that begin with `prefix`. Removing or renaming a directory affects
+    /// all its descendants.
     pub fn concerns(&self, prefix: &str) -> bool {
         let touches =
             |path: &str| path.starts_with(prefix) || (path.ends_with('/') && prefix.starts_with(path));

@@ -1,11 +1,13 @@
-//! What is kept of permissions: relationship tuples, from their objects and from their subjects. See [`super::keys`].
+//! Keys and values of permissions: relationship tuples, indexed by object and by subject. See
+//! [`super::keys`].
 //!
 //! ```text
 //! Grant     │ tenant of the object │ object │ relation │ subject                → GrantRow
 //! Held      │ tenant of the subject │ tenant of the object │ subject │ relation │ object → HeldRow
-//! GrantEnds │ ms │ the front of a key of Grant without its family               → nothing: what begins so goes then
+//! GrantEnds │ ms │ prefix of a Grant key, without its family byte    → empty: matching tuples expire at ms
 //!
-//! object: kind (1), id (16)    relation: 1    subject: 0 everybody │ 1 set: object, relation │ 2 object │ 3 principal: id
+//! object: kind (1), id (16)    relation: 1
+//! subject: 0 everybody │ 1 set: object, relation │ 2 object │ 3 principal: id
 //! ```
 
 use std::ops::Range;
@@ -18,21 +20,21 @@ use uuid::Uuid;
 use super::keys::{Family, ID_BYTES, Key, under};
 use super::values::Row;
 
-/// Whose subject everybody is.
+/// The placeholder tenant of the subject `Everybody`.
 pub const NOBODYS: TenantId = TenantId(Uuid::nil());
 
-/// A tuple.
+/// A tuple, keyed by its object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantRow {
-    /// It holds only before this moment, in ms.
+    /// The tuple is valid only before this time, in ms.
     pub expires_ms: Option<u64>,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub made_ms: u64,
-    /// By whom.
+    /// The principal that made the grant.
     pub by: PrincipalId,
-    /// The tenant of its subject: [`NOBODYS`] for everybody.
+    /// The subject's tenant, or [`NOBODYS`] for `Everybody`.
     pub holder: TenantId,
-    /// Where the object was then.
+    /// The object's path at the time of the grant.
     pub path: String,
 }
 
@@ -40,7 +42,7 @@ impl Row for GrantRow {
     const NAME: &'static str = "grant";
 }
 
-/// The same tuple from its subject.
+/// The same tuple, keyed by its subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldRow {
     /// As in [`GrantRow`].
@@ -82,7 +84,7 @@ fn of_object(tenant: TenantId, object: &Object) -> Key {
     key
 }
 
-/// A tuple of an object of `tenant`.
+/// The key of a tuple whose object belongs to `tenant`.
 pub fn grant(tenant: TenantId, tuple: &Tuple) -> Key {
     let mut key = of_object(tenant, &tuple.of.object);
     key.push(tuple.of.relation.0);
@@ -113,7 +115,7 @@ pub fn granted(key: &[u8]) -> Option<(TenantId, Tuple)> {
     rest.is_empty().then_some((TenantId::from_slice(tenant)?, Tuple { of, subject }))
 }
 
-/// The same tuple, found from its subject, which is one of `holder`.
+/// The by-subject key of a tuple whose subject belongs to `holder`.
 pub fn held(holder: TenantId, tenant: TenantId, tuple: &Tuple) -> Key {
     let mut key = held_by(holder, tenant, &tuple.subject).start;
     key.push(tuple.of.relation.0);
@@ -121,7 +123,7 @@ pub fn held(holder: TenantId, tenant: TenantId, tuple: &Tuple) -> Key {
     key
 }
 
-/// All that a subject of `holder` has in the tree of `tenant`, the strongest relation first.
+/// All tuples of one subject of `holder` in the tree of `tenant`, strongest relation first.
 pub fn held_by(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<Key> {
     let mut key = vec![Family::Held as u8];
     key.extend_from_slice(holder.as_bytes());
@@ -130,12 +132,12 @@ pub fn held_by(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<K
     under(key)
 }
 
-/// The groups of a tenant that name one of its subjects as their member.
+/// The direct group memberships of a subject in its own tenant.
 pub fn memberships(home: TenantId, subject: &Subject) -> Range<Key> {
     under([held_by(home, home, subject).start.as_slice(), &[Relation::MEMBER.0]].concat())
 }
 
-/// All that subjects of a tenant have anywhere.
+/// All tuples of a tenant's subjects, in any tree.
 pub fn held_from(holder: TenantId) -> Range<Key> {
     under([&[Family::Held as u8][..], holder.as_bytes()].concat())
 }
@@ -150,7 +152,7 @@ pub fn holding(key: &[u8]) -> Option<(TenantId, Tuple)> {
     rest.is_empty().then_some((TenantId::from_slice(tenant)?, tuple))
 }
 
-/// That everything goes at `ms` whose key of [`grant`] begins with `front`.
+/// The key that schedules the removal, at `ms`, of all tuples whose [`grant`] key begins with `front`.
 pub fn grants_end(ms: u64, front: &[u8]) -> Key {
     let mut key = vec![Family::GrantEnds as u8];
     key.extend_from_slice(&ms.to_be_bytes());
@@ -158,7 +160,7 @@ pub fn grants_end(ms: u64, front: &[u8]) -> Key {
     key
 }
 
-/// What goes by a key of [`grants_end`].
+/// The range of tuples that a key of [`grants_end`] removes.
 pub fn ending(key: &[u8]) -> Option<Range<Key>> {
     Some(under([&[Family::Grant as u8][..], key.get(1 + 8..)?].concat()))
 }

@@ -1,8 +1,8 @@
-//! The keys of every row that the filer keeps: the whole persisted schema, on one screen.
+//! The keys of all metadata rows. `Family` lists the whole persistent schema.
 //!
-//! One column family; the first byte of a key is the ordinal of its family below, and never changes its meaning.
-//! Numbers stand big endian, ids as their 16 bytes, hashes as 32, so that rows sort as they are read. Values: see
-//! [`super::values`]. The format is described in `docs/formats/metadata.md`.
+//! All rows share one key space. The first byte of a key is its family's ordinal, which never changes its
+//! meaning. Numbers are big endian, ids are 16 bytes and hashes 32, so that rows sort in scan order. For
+//! values, see [`super::values`]. The format is described in `docs/formats/metadata.md`.
 
 use std::ops::Range;
 
@@ -16,168 +16,168 @@ pub use super::sessions::{
 };
 use crate::command::TokenHash;
 
-/// The first byte of a key.
+/// The kind of a row, stored as the first byte of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Family {
     // ---- the database itself ----
     /// → the format version of the database.
     Format = 0x01,
-    /// → what the consensus recorded with the last write. Opaque.
+    /// → the consensus layer's state as of the last write. Opaque.
     Applied = 0x02,
-    /// → log time, in ms.
+    /// → log time in ms, and the state-machine version.
     LogTime = 0x03,
-    /// → sums over all tenants, exact.
+    /// → exact totals over all tenants.
     Counters = 0x04,
-    /// → what is being collected, and what was.
+    /// → garbage collection counters.
     Collected = 0x05,
-    /// {backup} → since when it is kept, and until when.
+    /// {backup} → its start and expiry times.
     Backup = 0x06,
-    /// → from which backup these metadata came back, where they did.
+    /// → the backup from which the metadata was restored, if any.
     Restored = 0x07,
-    /// → how much is staged, and the next number for one.
+    /// → totals of the staged contents, and the next staging number.
     Staging = 0x08,
-    /// → where the delete queue begins.
+    /// → the start of the unprocessed part of the delete queue.
     QueueBegin = 0x09,
 
-    // ---- who ----
+    // ---- tenants and principals ----
     /// {tenant} → its name.
     Tenant = 0x10,
     /// {name} → tenant id.
     TenantName = 0x11,
-    /// {SHA-256 of a bearer token} → the principal behind it.
+    /// {SHA-256 of a bearer token} → the token's principal.
     Token = 0x12,
     /// {tenant} → logical bytes, files, directories.
     Usage = 0x13,
-    /// {tenant}{name of a key} → the token behind it, its principal, what it may do.
+    /// {tenant}{key name} → the key's token, principal and access.
     TenantKey = 0x14,
-    /// {tenant} → its name, and since when it is deleted: what it had is being removed.
+    /// {tenant} → name and deletion time of a tenant whose data is being removed.
     DeletedTenant = 0x15,
-    /// {tenant} → its large directories that have a new name, and whose rows are still being carried over to it.
+    /// {tenant} → its pending directory renames.
     Moves = 0x16,
-    /// {tenant} → how many changes its tree has had, and how many of them are not kept any more.
+    /// {tenant} → the numbers of its newest and last expired changes.
     Feed = 0x17,
-    /// {tenant}{principal} → a user, or a group of users: see [`super::people`].
+    /// {tenant}{principal} → a user or group: see [`super::people`].
     Principal = 0x18,
-    /// {tenant}{whether it is a group}{name} → the principal.
+    /// {tenant}{is a group}{name} → the principal.
     PrincipalName = 0x19,
     /// {access key id} → a secret of a key: see [`super::tenants`].
     AccessKey = 0x1a,
     /// {name} → a shared namespace: see [`super::spaces`].
     Space = 0x1b,
-    /// {shared namespace}{tenant} → a member, or who is asked to be one.
+    /// {shared namespace}{tenant} → a member or invitee.
     SpaceMember = 0x1c,
-    /// {tenant}{whether it has joined}{shared namespace} → nothing.
+    /// {tenant}{has joined}{shared namespace} → empty.
     Membership = 0x1d,
-    /// {tenant}{user}{what stands for the hash of a token} → what an issuer of tokens calls the user: see [`super::people`].
+    /// {tenant}{user}{identity hash} → an OpenID Connect identity: see [`super::people`].
     Identity = 0x1e,
-    /// → how tenants are charged, and how far it is known what that comes to: see [`super::charging`].
+    /// → the charging mode and the progress of its rounds: see [`super::charging`].
     Charging = 0x1f,
 
     // ---- paths, contents, references ----
-    /// {tenant}{path bytes} → entry. A directory's path ends in a slash, the root's is empty; every ancestor of a row exists.
+    /// {tenant}{path} → entry. Directory paths end in a slash; the root's is empty. All ancestors exist.
     Entry = 0x20,
-    /// {tenant}{hash} → references, size and the copy that the tenant uses.
+    /// {tenant}{hash} → reference count, size and the copy that the tenant uses.
     Own = 0x21,
     /// {hash}{copy} → copy.
     Copy = 0x22,
-    /// {copy}{tenant} → nothing: the tenant's own row points to the copy.
+    /// {copy}{tenant} → empty: the tenant's `Own` row points to the copy.
     Holder = 0x23,
-    /// {tenant}{manifest} → state, entries that count on it, root, chunk count, size.
+    /// {tenant}{manifest} → state, reference count, root hash, chunk count, size.
     Manifest = 0x24,
     /// {tenant}{manifest}{first chunk number} → start offset and at most 64 chunks.
     Refs = 0x25,
-    /// {expiry ms}{tenant}{manifest} → nothing: unpublished manifests in the order of their expiry.
+    /// {expiry ms}{tenant}{manifest} → empty: unpublished manifests, ordered by expiry.
     ManifestExpiry = 0x26,
-    /// {log ms}{tenant}{manifest} → nothing: manifests whose references are being dropped.
+    /// {log ms}{tenant}{manifest} → empty: manifests whose references are being dropped.
     DrainQueue = 0x27,
-    /// {log ms}{hash}{copy} → nothing: copies that no tenant points to, since then.
+    /// {log ms}{hash}{copy} → empty: copies that have been unreferenced since that time.
     DeleteQueue = 0x28,
-    /// {volume}{hash}{copy} → condemned copies: nothing can point to them any more, and their needles are being deleted.
+    /// {volume}{hash}{copy} → copies marked for deletion. They can gain no references.
     Condemned = 0x29,
-    /// {tenant}{number} → a change of the tenant's tree.
+    /// {tenant}{number} → a change-feed record.
     Change = 0x2a,
-    /// {ms}{tenant} → nothing: tenants by the time of the oldest change that is kept.
+    /// {ms}{tenant} → empty: tenants, ordered by the time of their oldest retained change.
     ChangeExpiry = 0x2b,
-    /// {log ms}{volume}{hash}{copy} → copies that were condemned while a backup was kept that may refer to them.
+    /// {log ms}{volume}{hash}{copy} → copies marked for deletion that a backup may reference.
     Pinned = 0x2c,
-    /// {number} → a copy that is in no volume yet, with its data.
+    /// {number} → a staged copy with its data.
     Staged = 0x2d,
 
-    // ---- commands applied once ----
+    // ---- at-most-once commands ----
     /// {session} → expiry, highest sequence.
     Session = 0x30,
-    /// {expiry ms}{session} → nothing.
+    /// {expiry ms}{session} → empty.
     SessionExpiry = 0x31,
-    /// {session}{sequence} → the answer that was given.
+    /// {session}{sequence} → the stored reply.
     Answer = 0x32,
-    /// {principal}{Idempotency-Key} → fingerprint, expiry, the answer that was given.
+    /// {principal}{Idempotency-Key} → fingerprint, expiry and the stored reply.
     Idempotency = 0x33,
-    /// {expiry ms}{principal}{Idempotency-Key} → nothing.
+    /// {expiry ms}{principal}{Idempotency-Key} → empty.
     IdempotencyExpiry = 0x34,
 
     // ---- the audit log ----
-    /// {tenant}{stream} → where a chain ends, and what of it is not kept any more.
+    /// {tenant}{stream} → a chain's head and its last expired record.
     AuditChain = 0x40,
     /// {tenant}{stream}{number} → a record.
     AuditRecord = 0x41,
-    /// {ms}{tenant}{stream} → nothing: chains by the time of the oldest record that is kept.
+    /// {ms}{tenant}{stream} → empty: chains, ordered by the time of their oldest retained record.
     AuditExpiry = 0x42,
 
     // ---- permissions: see [`super::grants`] ----
     /// {tenant}{object}{relation}{subject} → a relationship tuple.
     Grant = 0x50,
-    /// {tenant of the subject}{tenant of the object}{subject}{relation}{object} → until when.
+    /// {tenant of the subject}{tenant of the object}{subject}{relation}{object} → the expiry.
     Held = 0x51,
-    /// {log ms}{front of a key of `Grant`} → nothing: tuples that go then.
+    /// {log ms}{prefix of a `Grant` key} → empty: tuples to remove at that time.
     GrantEnds = 0x52,
 
-    // ---- what tenants share: see [`super::shares`] ----
+    // ---- shares: see [`super::shares`] ----
     /// {tenant}{share} → what others may import, and on which conditions.
     Share = 0x60,
-    /// {SHA-256 of a reference} → the share behind it.
+    /// {SHA-256 of a reference} → its share.
     ShareReference = 0x61,
-    /// {share} → nothing: what was imported by it can't be read any more.
+    /// {share} → empty: the share is revoked, and files imported from it are unreadable.
     Withdrawn = 0x62,
-    /// {tenant}{import} → an import of several commits, and how far it is.
+    /// {tenant}{import} → the progress of a multi-commit import.
     Import = 0x63,
 
-    // ---- what tenants used, and what they have from each other: see [`super::charging`] ----
-    /// {when a day began}{tenant} → what the tenant used on that day.
+    // ---- daily usage and imported contents: see [`super::charging`] ----
+    /// {start of day}{tenant} → the tenant's usage on that day.
     UsageDay = 0x74,
-    /// {tenant}{side}{hash}{other tenant} → a content that one of the two has from the other by a share.
+    /// {tenant}{side}{hash}{other tenant} → a content that one of the two imported from the other.
     SharedContent = 0x75,
 
     // ---- encrypted contents: see [`super::encryption`] ----
-    /// {secret} → whose it is, and itself as a master key wraps it.
+    /// {secret} → its owner, and the secret wrapped by a master key.
     DomainKey = 0x70,
-    /// {needle key}{copy} → the content: keys of encrypted needles say nothing of it.
+    /// {needle key}{copy} → the content hash, which an encrypted needle's key does not reveal.
     SealedNeedle = 0x71,
-    /// {tenant} → its secret, and what is said of directories of its tree. All zero: the cluster's secret.
+    /// {tenant} → its secret and encryption policies. The all-zero id holds the cluster's secret.
     Encryption = 0x72,
-    /// {tenant}{hash} → with which secret it reads what another has encrypted.
+    /// {tenant}{hash} → the keys that decrypt a content which another tenant encrypted.
     Opener = 0x73,
-    /// {secret}{tenant}{hash} → nothing: the tenant reads the content with the secret of another.
+    /// {secret}{tenant}{hash} → empty: the tenant depends on another's secret for this content.
     Borrowed = 0x76,
 
-    // ---- uploads that take several requests: see [`super::uploads`] ----
-    /// {tenant}{principal}{upload} → what is to become of it. What has come stands under `Refs`.
+    // ---- resumable uploads: see [`super::uploads`] ----
+    /// {tenant}{principal}{upload} → an upload in progress. Its chunks are stored under `Refs`.
     Upload = 0x80,
-    /// {expiry ms}{tenant}{principal}{upload} → nothing.
+    /// {expiry ms}{tenant}{principal}{upload} → empty.
     UploadExpiry = 0x81,
-    /// {tenant}{principal}{upload} → what came of it.
+    /// {tenant}{principal}{upload} → the result of a completed upload.
     UploadDone = 0x82,
 
-    // ---- what came with uploads that were refused: see [`super::refused`] ----
-    /// {tenant} → how many bytes did of late.
+    // ---- refused uploads: see [`super::refused`] ----
+    /// {tenant} → the bytes of its recently refused uploads.
     Refused = 0x84,
 
-    // ---- how files are cut into chunks: see [`super::chunking`] ----
-    /// {tenant} → what is said of directories of its tree.
+    // ---- chunking policies: see [`super::chunking`] ----
+    /// {tenant} → the chunking policies of its tree.
     Chunking = 0x85,
 
     // ---- large files: see [`super::leaves`] ----
-    /// {tenant}{manifest} → how far its list is folded: what large files have in common they then have once.
+    /// {tenant}{manifest} → the progress of converting the manifest to shared leaves.
     Folding = 0x83,
 }
 
@@ -186,7 +186,7 @@ pub const ID_BYTES: usize = 16;
 /// Bytes of a hash in a key.
 pub const HASH_BYTES: usize = 32;
 
-/// A key, or the front of one.
+/// A key or a key prefix.
 pub type Key = Vec<u8>;
 
 pub(super) fn key(family: Family, parts: &[&[u8]]) -> Key {
@@ -203,7 +203,7 @@ pub fn format() -> Key {
     key(Family::Format, &[])
 }
 
-/// What the consensus recorded.
+/// The consensus layer's applied state.
 pub fn applied() -> Key {
     key(Family::Applied, &[])
 }
@@ -228,7 +228,7 @@ pub fn tenant_name(name: &str) -> Key {
     key(Family::TenantName, &[name.as_bytes()])
 }
 
-/// A token.
+/// A token, by its hash.
 pub fn token(hash: &TokenHash) -> Key {
     key(Family::Token, &[&hash.0])
 }
@@ -238,12 +238,12 @@ pub fn usage(tenant: TenantId) -> Key {
     key(Family::Usage, &[tenant.as_bytes()])
 }
 
-/// A key of a tenant.
+/// A tenant's named access key.
 pub fn tenant_key(tenant: TenantId, name: &str) -> Key {
     key(Family::TenantKey, &[tenant.as_bytes(), name.as_bytes()])
 }
 
-/// All keys of a tenant, in the order of their names.
+/// All access keys of a tenant, ordered by name.
 pub fn tenant_keys(tenant: TenantId) -> Range<Key> {
     under(key(Family::TenantKey, &[tenant.as_bytes()]))
 }
@@ -253,22 +253,22 @@ pub fn tenant_key_name(key: &[u8]) -> &[u8] {
     key.get(1 + ID_BYTES..).unwrap_or_default()
 }
 
-/// A tenant that was deleted.
+/// A deleted tenant.
 pub fn deleted_tenant(id: TenantId) -> Key {
     key(Family::DeletedTenant, &[id.as_bytes()])
 }
 
-/// The moves of a tenant's directories.
+/// A tenant's pending renames.
 pub fn moves(tenant: TenantId) -> Key {
     key(Family::Moves, &[tenant.as_bytes()])
 }
 
-/// How many changes a tenant's tree has had.
+/// A tenant's `FeedRow`.
 pub fn feed(tenant: TenantId) -> Key {
     key(Family::Feed, &[tenant.as_bytes()])
 }
 
-/// A change of a tenant's tree.
+/// A change-feed record.
 pub fn change(tenant: TenantId, number: u64) -> Key {
     key(Family::Change, &[tenant.as_bytes(), &number.to_be_bytes()])
 }
@@ -278,7 +278,7 @@ pub fn change_number(key: &[u8]) -> Option<u64> {
     key.get(1 + ID_BYTES..)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// A tenant, by the time of its oldest change.
+/// The expiry index key of a feed, ordered by the time of its oldest change.
 pub fn change_expiry(ms: u64, tenant: TenantId) -> Key {
     key(Family::ChangeExpiry, &[&ms.to_be_bytes(), tenant.as_bytes()])
 }
@@ -303,7 +303,7 @@ pub fn manifest_in(key: &[u8]) -> Option<ManifestId> {
     ManifestId::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
-/// A path, or the front of one: paths below a directory begin with the directory's.
+/// An entry, or a prefix of entries. A directory's key is a prefix of its descendants' keys.
 pub fn entry(tenant: TenantId, path: &[u8]) -> Key {
     key(Family::Entry, &[tenant.as_bytes(), path])
 }
@@ -313,7 +313,7 @@ pub fn entry_path(key: &[u8]) -> &[u8] {
     key.get(1 + ID_BYTES..).unwrap_or_default()
 }
 
-/// What a tenant has of a content.
+/// A tenant's references to a content.
 pub fn own(tenant: TenantId, hash: &ContentHash) -> Key {
     key(Family::Own, &[tenant.as_bytes(), &hash.0])
 }
@@ -328,12 +328,12 @@ pub fn copies(hash: &ContentHash) -> Range<Key> {
     under(key(Family::Copy, &[&hash.0]))
 }
 
-/// All copies of the contents whose needles have that key.
+/// All copies of the contents whose hash begins with this needle key.
 pub fn copies_of_key(needle: NeedleKey) -> Range<Key> {
     under(key(Family::Copy, &[&needle.0.to_be_bytes()]))
 }
 
-/// The copies that are parts of backups, of the same one as a part or of all. Contents whose names begin so may be among them.
+/// The parts of one backup, or of all. May include ordinary contents whose hash has the same prefix.
 pub fn backup_parts(of: Option<BackupPart>) -> Range<Key> {
     match of {
         Some(part) => under(key(Family::Copy, &[&part.prefix()])),
@@ -346,12 +346,12 @@ pub fn copy_in(key: &[u8]) -> Option<(ContentHash, CopyId)> {
     hashed_copy(key.get(1..)?)
 }
 
-/// That a tenant points to a copy.
+/// The marker that a tenant references a copy.
 pub fn holder(copy: CopyId, tenant: TenantId) -> Key {
     key(Family::Holder, &[copy.as_bytes(), tenant.as_bytes()])
 }
 
-/// All that point to a copy.
+/// All tenants that reference a copy.
 pub fn holders(copy: CopyId) -> Range<Key> {
     under(key(Family::Holder, &[copy.as_bytes()]))
 }
@@ -366,7 +366,7 @@ pub fn manifest(tenant: TenantId, id: ManifestId) -> Key {
     key(Family::Manifest, &[tenant.as_bytes(), id.as_bytes()])
 }
 
-/// Chunks of a manifest.
+/// The manifest row that starts at chunk number `first`.
 pub fn refs(tenant: TenantId, id: ManifestId, first: u32) -> Key {
     key(Family::Refs, &[tenant.as_bytes(), id.as_bytes(), &first.to_be_bytes()])
 }
@@ -398,17 +398,17 @@ pub fn timed_manifest(key: &[u8]) -> Option<(TenantId, ManifestId)> {
     Some((TenantId::from_slice(tenant)?, ManifestId::from_slice(manifest)?))
 }
 
-/// A copy that nobody points to.
+/// An unreferenced copy in the delete queue.
 pub fn delete_queue(since_ms: u64, hash: &ContentHash, copy: CopyId) -> Key {
     key(Family::DeleteQueue, &[&since_ms.to_be_bytes(), &hash.0, copy.as_bytes()])
 }
 
-/// Where the delete queue begins.
+/// The start of the unprocessed part of the delete queue.
 pub fn queue_begin() -> Key {
     key(Family::QueueBegin, &[])
 }
 
-/// The time in the key of a family that is ordered by it, in ms.
+/// The time in the key of a time-ordered family, in ms.
 pub fn timed(key: &[u8]) -> Option<u64> {
     key.get(1..)?.first_chunk().map(|ms| u64::from_be_bytes(*ms))
 }
@@ -423,12 +423,12 @@ fn hashed_copy(key: &[u8]) -> Option<(ContentHash, CopyId)> {
     Some((ContentHash::from_slice(hash)?, CopyId::from_slice(copy)?))
 }
 
-/// What is being collected.
+/// The garbage collection counters.
 pub fn collected() -> Key {
     key(Family::Collected, &[])
 }
 
-/// A copy that is being removed.
+/// A copy that is marked for deletion.
 pub fn condemned(volume: VolumeId, hash: &ContentHash, copy: CopyId) -> Key {
     key(Family::Condemned, &[&volume.0.to_be_bytes(), &hash.0, copy.as_bytes()])
 }
@@ -440,18 +440,18 @@ pub fn condemned_copy(key: &[u8]) -> Option<(VolumeId, ContentHash, CopyId)> {
     Some((VolumeId(u32::from_be_bytes(*volume)), hash, copy))
 }
 
-/// All that are being removed from one volume.
+/// All copies in one volume that are marked for deletion.
 pub fn condemned_in(volume: VolumeId) -> Range<Key> {
     under(key(Family::Condemned, &[&volume.0.to_be_bytes()]))
 }
 
-/// A condemned copy that a backup may refer to.
+/// A copy that is marked for deletion, but that a backup may reference.
 pub fn pinned(since_ms: u64, volume: VolumeId, hash: &ContentHash, copy: CopyId) -> Key {
     let (since, volume) = (since_ms.to_be_bytes(), volume.0.to_be_bytes());
     key(Family::Pinned, &[&since, &volume, &hash.0, copy.as_bytes()])
 }
 
-/// The key of [`condemned`] that a key of [`pinned`] stands for.
+/// Converts a key of [`pinned`] to the corresponding key of [`condemned`].
 pub fn unpinned(pinned: &[u8]) -> Option<Key> {
     pinned.get(1 + 8..).map(|rest| key(Family::Condemned, &[rest]))
 }
@@ -466,12 +466,12 @@ pub fn backup_in(key: &[u8]) -> Option<BackupId> {
     BackupId::from_slice(key.get(1..)?)
 }
 
-/// Where these metadata came from.
+/// The record of a restore from backup.
 pub fn restored() -> Key {
     key(Family::Restored, &[])
 }
 
-/// How much is staged.
+/// The totals of the staged contents.
 pub fn staging() -> Key {
     key(Family::Staging, &[])
 }
@@ -491,12 +491,12 @@ pub fn all(family: Family) -> Range<Key> {
     under(key(family, &[]))
 }
 
-/// Rows of a family that is ordered by time, up to and with `until_ms`.
+/// The rows of a time-ordered family up to and including `until_ms`.
 pub fn until(family: Family, until_ms: u64) -> Range<Key> {
     key(family, &[])..key(family, &[&until_ms.saturating_add(1).to_be_bytes()])
 }
 
-/// Before all rows of a family that is ordered by time which are of `ms` or later.
+/// The lower bound of a time-ordered family's rows at or after `ms`.
 pub fn since(family: Family, ms: u64) -> Key {
     key(family, &[&ms.to_be_bytes()])
 }
@@ -504,7 +504,7 @@ pub fn since(family: Family, ms: u64) -> Key {
 /// All keys that begin with `prefix`.
 pub fn under(prefix: Key) -> Range<Key> {
     let mut end = prefix.clone();
-    // No key begins with 0xff: the family byte always leaves room.
+    // No family byte is 0xff, so some byte can always be incremented.
     while let Some(last) = end.last_mut() {
         if let Some(next) = last.checked_add(1) {
             *last = next;
@@ -520,8 +520,7 @@ pub fn is_directory(key: &[u8]) -> bool {
     key.first() == Some(&(Family::Entry as u8)) && (key.len() == 1 + ID_BYTES || key.last() == Some(&b'/'))
 }
 
-/// Whether rows of this key are read by most queries and changed by few commands: worth a place in the readers' own
-/// memory.
+/// Whether most queries read this row and few commands change it, so that it belongs in the readers' cache.
 pub fn is_known(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),
@@ -540,22 +539,22 @@ pub fn is_known(key: &[u8]) -> bool {
     }
 }
 
-/// Whether a key is that of a tuple of permissions, by either order.
+/// Whether a key is that of a permission tuple, in either index.
 pub fn is_tuple(key: &[u8]) -> bool {
     key.first().is_some_and(|first| [Family::Grant as u8, Family::Held as u8].contains(first))
 }
 
-/// Whether a key is looked for again and again where it has no row, too: that of a tuple, or of a tenant's name.
+/// Whether this key is often looked up while absent, as tuples and tenant names are.
 pub fn is_often_missing(key: &[u8]) -> bool {
     is_tuple(key) || key.first() == Some(&(Family::TenantName as u8))
 }
 
-/// Whether a range holds what one subject has in the tree of one tenant, or a part of that: what each check looks at.
+/// Whether a range lies within one subject's tuples in one tree, which every permission check scans.
 pub fn names_a_subject(range: &Range<Key>) -> bool {
     range.start.first() == Some(&(Family::Held as u8)) && range.start.len() > 1 + 2 * ID_BYTES
 }
 
-/// The family of a key, or of the front of one, whose rows wait for their time and are taken from its beginning.
+/// The family byte of a key or prefix, if that family is a time-ordered queue consumed from the front.
 pub fn queue(key: &[u8]) -> Option<u8> {
     const QUEUES: [Family; 8] = [
         Family::ManifestExpiry,
@@ -570,7 +569,7 @@ pub fn queue(key: &[u8]) -> Option<u8> {
     key.first().copied().filter(|first| QUEUES.iter().any(|family| *family as u8 == *first))
 }
 
-/// Whether rows of this key are few, and read by most commands: worth a place in the writer's own memory.
+/// Whether this is one of the few rows that most commands read, so that it belongs in the writer's cache.
 pub fn is_hot(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),

@@ -1,7 +1,8 @@
-//! Leaves that large files have in common: keys and values. See [`super::keys`] and [`super::values`].
+//! Keys and values of shared manifest leaves. See [`super::keys`] and [`super::values`].
 //!
-//! The list of a file's chunks is a tree ([`hay_common::manifest`]). Its full leaves stand in manifests of their own, whose ids follow from
-//! their hashes, and the file has one row for each. So whoever has the hash of a leaf finds it, and no row says where it is.
+//! A file's chunk list is a hash tree ([`hay_common::manifest`]). Each full leaf is stored as a manifest of
+//! its own, and the file has one row that points to it. A leaf's id is derived from its hash, so no index is
+//! needed to find it.
 
 use hay_common::ids::{ContentHash, ManifestId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -10,18 +11,18 @@ use uuid::{Builder, Version};
 use super::keys::{Family, ID_BYTES, Key, key, manifest_in, tenant_in};
 use super::values::{DecodeRowError, RefsRow, Row, decode_current};
 
-/// The manifest in which a leaf stands. No file has such an id: those are random.
+/// The manifest id of a leaf. It has a different UUID version from the random ids of files' manifests.
 pub fn leaf_id(leaf: &ContentHash) -> ManifestId {
     let front = leaf.0.first_chunk().copied().unwrap_or_default();
     ManifestId(Builder::from_custom_bytes(front).into_uuid())
 }
 
-/// Whether it is that of a leaf.
+/// Whether a manifest id belongs to a shared leaf.
 pub fn is_leaf(id: ManifestId) -> bool {
     id.0.get_version() == Some(Version::Custom)
 }
 
-/// A large file whose list is still to be folded.
+/// The key that queues a large file's manifest for folding into shared leaves.
 pub fn folding(tenant: TenantId, manifest: ManifestId) -> Key {
     key(Family::Folding, &[tenant.as_bytes(), manifest.as_bytes()])
 }
@@ -32,32 +33,32 @@ pub fn folded_next(key: &[u8]) -> Option<(TenantId, ManifestId)> {
     Some((tenant_in(tenant)?, manifest_in(key)?))
 }
 
-/// How far the list of a large file is folded.
+/// The progress of folding a manifest into shared leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoldingRow {
-    /// The number of the chunk with which it goes on.
+    /// The number of the next chunk to fold.
     pub next: u32,
 }
 
-/// What stands in a row of a manifest.
+/// One row of a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// Chunks.
+    /// A run of chunks.
     Chunks(RefsRow),
-    /// A leaf.
+    /// A pointer to a shared leaf.
     Leaf(LeafRow),
 }
 
-/// All chunks of a leaf, in the place of their own rows.
+/// A pointer to a shared leaf, which replaces the rows of its chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeafRow {
-    /// Where the first of them begins in the file, in bytes.
+    /// The byte offset of the leaf's first chunk in the file.
     pub offset: u64,
-    /// The manifest in which they stand. It counts this row.
+    /// The leaf's manifest. This row is one of its references.
     pub leaf: ManifestId,
-    /// How many they are.
+    /// Number of chunks in the leaf.
     pub chunks: u32,
-    /// Their bytes.
+    /// Total size of those chunks.
     pub bytes: u64,
 }
 
@@ -74,7 +75,7 @@ impl Row for Part {
     const NAME: &'static str = RefsRow::NAME;
     const VERSION: u8 = LeafRow::VERSION;
 
-    /// Rows of chunks are as ever.
+    /// Rows of chunks keep their original encoding.
     fn encode(&self) -> Vec<u8> {
         match self {
             Self::Chunks(row) => row.encode(),

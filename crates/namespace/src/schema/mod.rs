@@ -1,4 +1,4 @@
-//! What the filer keeps: keys, values, and nothing of how they come about.
+//! The filer's persistent schema: keys and values, without the logic that writes them.
 
 mod audit;
 mod backups;

@@ -1,33 +1,29 @@
-//! Rows that nearly every command reads or changes. A batch of commands has them decoded, and encodes what they have become once, when it
-//! is through.
+//! Hot rows, which nearly every command reads or changes. A batch keeps them decoded, and encodes their final
+//! values once at its end.
 
 use super::values::{
     Counters, FeedRow, LogTimeRow, Row, SessionRow, StagingRow, TenantRow, TokenRow, UsageRow,
 };
 
-/// One of them.
+/// A decoded hot row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Often {
-    /// The log time.
     LogTime(LogTimeRow),
-    /// The counters.
     Counters(Counters),
-    /// Who is behind a token.
+    /// A token's principal.
     Token(TokenRow),
-    /// A tenant.
     Tenant(TenantRow),
-    /// What it uses.
+    /// A tenant's usage.
     Usage(UsageRow),
-    /// The end of its feed.
+    /// The range of a tenant's change numbers.
     Feed(FeedRow),
-    /// A session.
     Session(SessionRow),
-    /// How much is staged.
+    /// The totals of the staged contents.
     Staging(StagingRow),
 }
 
 impl Often {
-    /// As it is stored.
+    /// Encodes the row for storage.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::LogTime(row) => row.encode(),
@@ -42,7 +38,7 @@ impl Often {
     }
 }
 
-/// What [`Row`] asks of such a row.
+/// Implements the hot-row items of [`Row`].
 macro_rules! often {
     ($kind:ident) => {
         const IS_OFTEN: bool = true;

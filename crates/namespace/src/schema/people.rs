@@ -1,4 +1,5 @@
-//! What is kept of a tenant's users and groups: keys and values. Who is in which group stands among the tuples: see [`super::grants`].
+//! Keys and values of a tenant's users and groups. Group membership is stored as tuples: see
+//! [`super::grants`].
 
 use std::ops::Range;
 
@@ -21,17 +22,17 @@ pub fn principals(tenant: TenantId) -> Range<Key> {
     under(key(Family::Principal, &[tenant.as_bytes()]))
 }
 
-/// The user, or the group, of a name.
+/// The index key for the name of a user or group.
 pub fn principal_name(tenant: TenantId, is_group: bool, name: &str) -> Key {
     key(Family::PrincipalName, &[tenant.as_bytes(), &[is_group.into()], name.as_bytes()])
 }
 
-/// All users of a tenant, or all groups, in the order of their names.
+/// All users, or all groups, of a tenant, ordered by name.
 pub fn principal_names(tenant: TenantId, is_group: bool) -> Range<Key> {
     under(principal_name(tenant, is_group, ""))
 }
 
-/// An identity of a user. `token`: as its other row is known, which is one of a token.
+/// An identity of a user. `token` is the hash under which its token row is stored.
 pub fn identity(tenant: TenantId, user: PrincipalId, token: &TokenHash) -> Key {
     key(Family::Identity, &[tenant.as_bytes(), user.as_bytes(), &token.0])
 }
@@ -42,19 +43,18 @@ pub fn identities(tenant: TenantId, user: Option<PrincipalId>) -> Range<Key> {
     under(key(Family::Identity, &[tenant.as_bytes(), user]))
 }
 
-/// What a user may do in his tenant beside what he is granted.
+/// A user's role in its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// Nothing.
+    /// An ordinary user, with only the access that is granted.
     Member,
-    /// All that a key of the tenant's own may, and to say who its users are.
+    /// Has the same access as the tenant's own keys, and also manages its users.
     Manager,
 }
 
-/// What a principal with a name is.
+/// The kind of a named principal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sort {
-    /// A user.
     User(Role),
     /// A group of users and of other groups.
     Group,
@@ -63,41 +63,37 @@ pub enum Sort {
 /// A user or a group of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalRow {
-    /// Its name. No other of its sort has it in this tenant.
+    /// Unique among the tenant's users, or among its groups.
     pub name: String,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// What it is.
     pub sort: Sort,
 }
 
 impl PrincipalRow {
-    /// Whether it is a group.
     pub fn is_group(&self) -> bool {
         self.sort == Sort::Group
     }
 }
 
-/// The principal behind a name.
+/// Maps a name to its principal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalNameRow {
-    /// Which.
     pub principal: PrincipalId,
 }
 
-/// What an issuer of tokens calls a user.
+/// An OpenID Connect identity of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityRow {
-    /// Whom.
     pub user: PrincipalId,
-    /// The issuer, and its name for him.
+    /// The issuer and subject.
     pub identity: Identity,
-    /// When that was said, in ms.
+    /// When the identity was added, in ms.
     pub created_ms: u64,
 }
 
 impl TokenRow {
-    /// That of a tenant's own key, which is good until it is revoked.
+    /// The row for one of a tenant's own keys, without an expiry.
     pub fn new(principal: PrincipalId, tenant: TenantId, access: Access) -> Self {
         Self {
             principal,
@@ -110,12 +106,12 @@ impl TokenRow {
         }
     }
 
-    /// Whether it is a user's who may do in his tenant's tree what he is granted, and nothing else.
+    /// Whether the token belongs to an ordinary user, who needs grants even in its own tenant's tree.
     pub fn is_members(&self) -> bool {
         self.user == Some(Role::Member)
     }
 
-    /// Whether it may say who the users of a tenant are, and what they are.
+    /// Whether the token may manage the users of `tenant` and their roles.
     pub fn manages(&self, tenant: TenantId) -> bool {
         let is_manager = self.user == Some(Role::Manager) && self.access == Access::Write;
         self.administrator || (is_manager && self.tenant == tenant)
@@ -127,14 +123,15 @@ impl Row for TokenRow {
     const VERSION: u8 = 2;
     often!(Token);
 
-    /// That of a tenant's own key without an end is version 1 as ever: older filers beside this one write the same.
+    /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
+    /// write identical bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { principal, tenant, administrator, access, user, ends_ms, is_suspended } = *self;
         let encoded = match (user, ends_ms, is_suspended) {
             (None, None, false) => postcard::to_extend(&(principal, tenant, administrator, access), vec![1]),
             _ => postcard::to_extend(self, vec![Self::VERSION]),
         };
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
     }
 

@@ -1,4 +1,4 @@
-//! How much came of late with uploads that were refused, or broke off (docs/design/gateway-and-rpc.md).
+//! The recent volume of a tenant's refused and interrupted uploads (docs/design/gateway-and-rpc.md).
 
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
@@ -7,24 +7,24 @@ use super::keys::{Family, Key, key};
 use super::values::Row;
 use crate::limits::REFUSED_COUNTED;
 
-/// What came so to the tree of a tenant.
+/// The key of the `RefusedRow` of the tenant that sent the uploads.
 pub fn refused(tenant: TenantId) -> Key {
     key(Family::Refused, &[tenant.as_bytes()])
 }
 
-/// Bytes that no file has, by when they came: those of a span of time, and of the one before it.
+/// Refused bytes, counted in the current and the previous time window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RefusedRow {
-    /// When the span began, in log time.
+    /// The start of the current window, in log time.
     pub since_ms: u64,
-    /// In it.
+    /// Bytes in the current window.
     pub bytes: u64,
-    /// In the one before.
+    /// Bytes in the previous window.
     pub before: u64,
 }
 
 impl RefusedRow {
-    /// The same at a later moment: what is older than two spans counts no more.
+    /// Advances the windows to `log_ms`, dropping bytes older than two windows.
     #[must_use]
     pub fn at(self, log_ms: u64) -> Self {
         let span_ms = REFUSED_COUNTED.as_millis() as u64;
@@ -35,7 +35,7 @@ impl RefusedRow {
         }
     }
 
-    /// All that counts.
+    /// The total of both windows.
     pub fn sum(&self) -> u64 {
         self.bytes.saturating_add(self.before)
     }

@@ -1,19 +1,20 @@
-//! What is said of a directory, and holds for all that comes below it, as far as nothing else is said there.
+//! Per-directory policies. A policy applies to everything below its directory, unless a deeper one overrides
+//! it.
 
 use serde::{Deserialize, Serialize};
 
-/// What is said of a directory.
+/// A policy that is set on a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Said<T> {
-    /// Empty for the root, else with a slash at the end. It follows renames.
+    /// Empty for the root; otherwise ends in a slash. Updated by renames.
     pub path: String,
-    /// What.
+    /// The policy's value.
     pub how: T,
-    /// Since when, in ms.
+    /// When the policy was set, in ms.
     pub set_ms: u64,
 }
 
-/// What holds at a path: that which is said of the nearest directory.
+/// Returns the policy that applies to a path: that of its nearest ancestor with one.
 pub fn nearest<'s, T>(all: &'s [Said<T>], path: &str) -> Option<&'s Said<T>> {
     let above = all.iter().filter(|said| path.starts_with(&said.path));
     above.max_by_key(|said| said.path.len())

@@ -1,4 +1,5 @@
-//! What makes commands act once: sessions, the answers that were given in them, and `Idempotency-Key`s. See [`super::keys`] and [`super::values`].
+//! The state that makes commands apply at most once: sessions, their stored replies, and `Idempotency-Key`s.
+//! See [`super::keys`] and [`super::values`].
 
 use std::ops::Range;
 
@@ -32,27 +33,27 @@ pub fn expiring_session(key: &[u8]) -> Option<SessionId> {
     SessionId::from_slice(key.get(1 + 8..)?)
 }
 
-/// An answer that was given.
+/// A stored reply.
 pub fn answer(session: SessionId, sequence: u64) -> Key {
     key(Family::Answer, &[session.as_bytes(), &sequence.to_be_bytes()])
 }
 
-/// All answers of a session.
+/// All stored replies of a session.
 pub fn answers(session: SessionId) -> Range<Key> {
     under(key(Family::Answer, &[session.as_bytes()]))
 }
 
-/// What was answered under an `Idempotency-Key`.
+/// The reply stored for an `Idempotency-Key`.
 pub fn idempotency(principal: PrincipalId, text: &str) -> Key {
     key(Family::Idempotency, &[principal.as_bytes(), text.as_bytes()])
 }
 
-/// The same, by its expiry.
+/// The expiry index key of an `Idempotency-Key`.
 pub fn idempotency_expiry(expires_ms: u64, principal: PrincipalId, text: &str) -> Key {
     key(Family::IdempotencyExpiry, &[&expires_ms.to_be_bytes(), principal.as_bytes(), text.as_bytes()])
 }
 
-/// The key of [`idempotency`] that a key of [`idempotency_expiry`] stands for.
+/// Converts a key of [`idempotency_expiry`] to the corresponding key of [`idempotency`].
 pub fn expiring_idempotency(expiry: &[u8]) -> Option<Key> {
     expiry.get(1 + 8..).map(|rest| key(Family::Idempotency, &[rest]))
 }
@@ -60,11 +61,11 @@ pub fn expiring_idempotency(expiry: &[u8]) -> Option<Key> {
 /// An ingest session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRow {
-    /// In log time: it is over when that is reached.
+    /// The expiry, in log time.
     pub expires_ms: u64,
-    /// The highest sequence that was applied.
+    /// The highest sequence number that was applied.
     pub highest: u64,
-    /// In log time: when the last command took effect in it, or when it was opened.
+    /// The log time of the last applied command, or of the session's opening.
     pub used_ms: u64,
 }
 
@@ -75,7 +76,7 @@ impl Row for SessionRow {
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
-            // Version 1 did not know when it was used: certainly not before it was opened.
+            // Version 1 did not record the last use, so assume the time of opening.
             Some((1, rest)) => match postcard::take_from_bytes(rest) {
                 Ok(((expires_ms, highest), [])) => {
                     let used_ms = u64::saturating_sub(expires_ms, SESSION_TTL.as_millis() as u64);
@@ -88,86 +89,78 @@ impl Row for SessionRow {
     }
 }
 
-/// What was answered under an `Idempotency-Key`.
+/// The reply stored for an `Idempotency-Key`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRow {
-    /// SHA-256 of what makes the request what it is.
+    /// SHA-256 of the request's identifying fields.
     pub fingerprint: [u8; 32],
-    /// Forgotten then, in log time.
+    /// The expiry, in log time.
     pub expires_ms: u64,
-    /// What was answered.
     pub answer: Answer,
 }
 
-/// What is kept of the answer to a command that took effect. The rest stands in the command, when it comes again.
+/// The stored reply to a command. It omits whatever a retry of the command supplies again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// A file was put.
+    /// A file was created or replaced.
     Put {
-        /// The entry.
         id: EntryId,
-        /// Whether nothing was there before.
+        /// Whether the file is new.
         created: bool,
-        /// What it holds.
         content: Content,
-        /// When.
         modified_ms: u64,
     },
     /// References were added.
     Added,
-    /// A manifest was given up.
+    /// A manifest was abandoned.
     Abandoned,
-    /// A directory is there.
+    /// The directory exists.
     Directory {
-        /// The entry.
         id: EntryId,
-        /// Whether this command made it.
+        /// Whether this command created it.
         created: bool,
-        /// When it was made.
+        /// The creation time.
         modified_ms: u64,
     },
     /// Entries were removed.
     Deleted {
-        /// How many.
         removed: u32,
-        /// Whether some are left.
+        /// Whether entries remain.
         more: bool,
     },
-    /// A damaged copy was noted, or was not the tenant's any more.
+    /// A copy was marked as damaged, or the tenant no longer used it.
     Reported,
-    /// A tenant was made, or ended.
+    /// A tenant was created or deleted.
     Tenant {
-        /// Which.
         id: TenantId,
     },
-    /// A key was made.
+    /// A key, user or group was created.
     Key {
-        /// The principal behind it.
+        /// The id of its principal.
         id: PrincipalId,
     },
-    /// A tenant was deleted, a key revoked, or a quota set.
+    /// The command succeeded and has no result, as when a tenant is deleted, a key revoked or a quota set.
     Done,
-    /// An entry has a new name.
+    /// An entry was renamed.
     Renamed {
-        /// The entry.
         id: EntryId,
-        /// Whether something was there, which is gone.
+        /// Whether an entry at the new path was replaced.
         replaced: bool,
     },
-    /// Something was shared, or imported.
+    /// The reply to a share, import or link command.
     Sharing(SharingAnswer),
-    /// A key has a new secret.
+    /// A key's secret was rotated.
     Secret {
-        /// Its access key id.
+        /// The new secret's access key id.
         id: KeyId,
     },
-    /// An upload was begun, or has gone into another.
+    /// An upload was started, or was concatenated into another.
     Upload {
-        /// Which; of a part the one that it went into.
+        /// The upload's id. For a part, the id of the upload that it went into.
         id: UploadId,
     },
-    /// It was refused, and stays so: what had been stored for it is collected.
+    /// The command was refused for good, and its copies are queued for garbage collection.
     Refused(ErrorCode),
-    /// So many entries of this directory were removed, and some are left.
+    /// This many entries of the directory were removed, and more remain.
     DeletedSome(EntryId, u32),
 }

@@ -1,4 +1,4 @@
-//! What is kept of what tenants share with each other: keys and values. See [`super::keys`] and [`super::values`].
+//! Keys and values of shares and imports. See [`super::keys`] and [`super::values`].
 
 use std::fmt;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{Attribute, DecodeRowError, EntryRow, ManifestRow, Row, decode_current};
 
-/// 32 bytes that no log shows: SHA-256 of a reference, or what a slow hash makes of a password.
+/// A hash that is redacted in logs: the SHA-256 of a share reference, or a password hash.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hidden(pub [u8; 32]);
 
@@ -21,7 +21,7 @@ impl fmt::Debug for Hidden {
 }
 
 impl Hidden {
-    /// Whether both are the same. It takes as long wherever they differ.
+    /// Compares in constant time.
     pub fn is(&self, other: &Self) -> bool {
         let differences = self.0.iter().zip(&other.0).fold(0, |all, (one, other)| all | (one ^ other));
         std::hint::black_box(differences) == 0
@@ -43,135 +43,133 @@ pub fn share_in(key: &[u8]) -> Option<ShareId> {
     ShareId::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
-/// The share behind a reference.
+/// The index key from a reference's hash to its share.
 pub fn reference(hash: &Hidden) -> Key {
     key(Family::ShareReference, &[&hash.0])
 }
 
-/// That what was imported by a share can't be read any more.
+/// The marker that a share is revoked, which makes its imported files unreadable.
 pub fn withdrawn(id: ShareId) -> Key {
     key(Family::Withdrawn, &[id.as_bytes()])
 }
 
-/// An import of several commits.
+/// A multi-commit import.
 pub fn import(tenant: TenantId, id: ImportId) -> Key {
     key(Family::Import, &[tenant.as_bytes(), id.as_bytes()])
 }
 
-/// All imports of a tenant that are remembered.
+/// All remembered imports of a tenant.
 pub fn imports(tenant: TenantId) -> Range<Key> {
     under(key(Family::Import, &[tenant.as_bytes()]))
 }
 
-/// What a tenant lets others import.
+/// A share: a file or directory that other tenants may import.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareRow {
-    /// Where it stood when it was shared. A directory's path ends in a slash.
+    /// The path at the time of sharing. A directory's ends in a slash.
     pub path: String,
-    /// The entry that stood there. Another one in its place is not shared.
+    /// The shared entry. Another entry at the same path is not shared.
     pub entry: EntryId,
-    /// The key of its reference.
+    /// The hash of the share's reference.
     pub reference: Hidden,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// From then on nobody imports it.
+    /// No imports are accepted from this time on.
     pub expires_ms: Option<u64>,
-    /// Who may import it; empty: whoever has the reference.
+    /// The tenants that may import. If empty, any holder of the reference may.
     pub allowed: Vec<Allowed>,
-    /// How often it may be imported.
+    /// Maximum number of imports.
     pub max_imports: Option<u64>,
-    /// How often it was.
+    /// Number of imports so far.
     pub imports: u64,
-    /// What a slow hash makes of its password.
+    /// The slow hash of the password.
     pub password: Option<Hidden>,
-    /// Wrong ones in a row.
+    /// Number of consecutive wrong passwords.
     pub wrong_passwords: u32,
-    /// Whether what was imported stays when it is revoked.
+    /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
 }
 
-/// A tenant that may import something.
+/// A recipient of a share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowed {
-    /// As it was named.
+    /// The name as the owner gave it.
     pub name: String,
-    /// Who had the name then. Nobody did: the owner is not told, for that is not his business, and nobody comes in by it later.
+    /// The tenant that had the name at creation, if any. An unknown name is accepted silently, so that tenant
+    /// names stay private, and never admits a later tenant of that name.
     pub tenant: Option<TenantId>,
 }
 
-/// The share behind a reference.
+/// Maps a reference's hash to its share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferenceRow {
-    /// Whose it is.
+    /// The share's owner.
     pub tenant: TenantId,
-    /// Which.
     pub share: ShareId,
 }
 
-/// An import, and how far it is.
+/// An import and its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportRow {
-    /// Whose share it is.
+    /// The share's owner.
     pub owner: TenantId,
-    /// Which.
     pub share: ShareId,
-    /// What is shared.
+    /// The shared path, in the owner's tree.
     pub from: String,
-    /// Where it comes to stand. Ends in a slash as `from` does.
+    /// The target path. Ends in a slash if `from` does.
     pub to: String,
-    /// Whether the share can be withdrawn from what was imported.
+    /// Whether revoking the share makes the imported files unreadable.
     pub can_withdraw: bool,
-    /// When it was begun, in ms.
+    /// The start time, in ms.
     pub begun_ms: u64,
-    /// From this path on, counted from either name, entries are still to come; `None`: all have.
+    /// The cursor, relative to `from` and `to`: the first path still to import. `None` when complete.
     pub next: Option<Vec<u8>>,
-    /// A file with many chunks that is under way: its manifest, and the one that is being made.
+    /// For a large file that is partly imported, the owner's manifest and the new one.
     pub part: Option<(ManifestId, ManifestId)>,
-    /// Ids that were given.
+    /// Number of ids assigned so far.
     pub ids: u64,
-    /// What has come.
+    /// The totals so far.
     pub sums: ImportSums,
 }
 
-/// What has come by an import.
+/// The totals of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ImportSums {
-    /// Files.
     pub files: u64,
-    /// Directories, without those above the target.
+    /// Directories, excluding the target's ancestors.
     pub directories: u64,
     /// The sum of the files' sizes.
     pub bytes: u64,
-    /// Files that were not the owner's to give, or in whose place something stood.
+    /// Files skipped because the owner may not share them, or because their target path was taken.
     pub left_out: u64,
 }
 
-/// What is kept of the answer to a command about shares.
+/// The stored reply to a share command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SharingAnswer {
-    /// A share was made.
+    /// A share was created.
     Made(ShareId),
     /// A share was revoked.
     Revoked,
-    /// The password was wrong: nothing was imported, and that was counted. So many more may be tried.
+    /// The password was wrong, so nothing was imported and the attempt was counted. Holds the number of
+    /// attempts left.
     WrongPassword(u32),
-    /// Some of an import has come, or all.
+    /// An import has made progress or completed.
     Imported {
-        /// Which.
         import: ImportId,
-        /// All that has come.
+        /// The totals so far.
         sums: ImportSums,
-        /// Whether a directory is shared.
+        /// Whether the shared entry is a directory.
         is_directory: bool,
-        /// Whether there is more to come.
+        /// Whether more steps remain.
         more: bool,
     },
-    /// A link was made.
+    /// A link was created.
     Linked,
 }
 
 impl EntryRow {
-    /// The share that it came by, where that can be withdrawn.
+    /// The revocable share that the entry was imported from, if any.
     pub fn came_by(&self) -> Option<ShareId> {
         self.attributes.iter().find_map(|attribute| match attribute {
             Attribute::Imported(share) => Some(*share),
@@ -184,14 +182,15 @@ impl Row for ManifestRow {
     const NAME: &'static str = "manifest";
     const VERSION: u8 = 3;
 
-    /// Where no share gave it, and nothing of it is encrypted, it is version 1 as ever: nobody pays for what he does not use.
+    /// Uses the oldest version that can hold the row, so that shares and encryption cost nothing where they
+    /// are unused.
     fn encode(&self) -> Vec<u8> {
         let encoded = match (self.came_by, self.kept) {
             (None, Encryption::None) => postcard::to_extend(&self.state, vec![1]),
             (came_by, Encryption::None) => postcard::to_extend(&(self.state, came_by), vec![2]),
             _ => postcard::to_extend(self, vec![Self::VERSION]),
         };
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
     }
 

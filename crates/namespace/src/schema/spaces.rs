@@ -1,7 +1,8 @@
-//! What is kept of shared namespaces: keys and values. See [`super::keys`] and [`super::values`].
+//! Keys and values of shared namespaces (*spaces* in identifiers). See [`super::keys`] and [`super::values`].
 //!
-//! In most rows such a namespace is a tenant, with an id like theirs. Its own row under [`super::keys::tenant`] has the path at which it is mounted in the
-//! place of a name: that has a slash in it, as no tenant's name has.
+//! Most rows treat a shared namespace as a tenant, with the same kind of id. Its row under
+//! [`super::keys::tenant`] holds its mount path as the name. That path contains a slash, which no tenant's
+//! name does.
 
 use std::ops::Range;
 
@@ -12,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{Content, EntryRow, Row, TenantRow};
 
-/// The directory in each member's tree in which the mounts stand, and nowhere else.
+/// The directory of each member's tree that holds all its mounts.
 pub const MOUNTS: &str = "shared/";
 
-/// Where a shared namespace is mounted in the trees of its members.
+/// The path at which a shared namespace is mounted in its members' trees.
 pub fn mount_path(name: &str) -> String {
     format!("{MOUNTS}{name}")
 }
@@ -30,27 +31,27 @@ pub fn space_name(key: &[u8]) -> &[u8] {
     key.get(1..).unwrap_or_default()
 }
 
-/// A member of a shared namespace, or a tenant that is asked to be one.
+/// A member or invitee of a shared namespace.
 pub fn member(space: TenantId, tenant: TenantId) -> Key {
     key(Family::SpaceMember, &[space.as_bytes(), tenant.as_bytes()])
 }
 
-/// All of them.
+/// All members and invitees of a shared namespace.
 pub fn members(space: TenantId) -> Range<Key> {
     under(key(Family::SpaceMember, &[space.as_bytes()]))
 }
 
-/// That a tenant belongs to a shared namespace, or is asked to.
+/// The by-tenant index key of a membership or invitation.
 pub fn membership(tenant: TenantId, has_joined: bool, space: TenantId) -> Key {
     key(Family::Membership, &[tenant.as_bytes(), &[has_joined.into()], space.as_bytes()])
 }
 
-/// Those to which a tenant belongs, or into which it is asked.
+/// All memberships, or all invitations, of a tenant.
 pub fn memberships(tenant: TenantId, has_joined: bool) -> Range<Key> {
     under(key(Family::Membership, &[tenant.as_bytes(), &[has_joined.into()]]))
 }
 
-/// The id at the end of a key: of the tenant in one of [`member`], of the shared namespace in one of [`membership`].
+/// The id at the end of a key: the tenant for [`member`], the shared namespace for [`membership`].
 pub fn last_id(key: &[u8]) -> Option<TenantId> {
     let (_, id) = key.split_last_chunk::<ID_BYTES>()?;
     TenantId::from_slice(id)
@@ -59,32 +60,32 @@ pub fn last_id(key: &[u8]) -> Option<TenantId> {
 /// A shared namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceRow {
-    /// Its id, which stands in the place of a tenant's.
+    /// The namespace's id, used wherever a tenant id is expected.
     pub id: TenantId,
-    /// What members may do of whom nothing else is said.
+    /// The relation of members that are added without one.
     pub default: Relation,
 }
 
-/// A member of a shared namespace.
+/// A member or invitee of a shared namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRow {
-    /// What it may do there: a tuple on the root says the same once it has joined.
+    /// The member's access. Once it has joined, a tuple on the root grants the same.
     pub relation: Relation,
-    /// Since when, in ms.
+    /// The start of the membership or invitation, in ms.
     pub since_ms: u64,
-    /// Whether it is one. Else it is asked to be.
+    /// False for an invitee.
     pub has_joined: bool,
 }
 
 impl TenantRow {
-    /// Whether it is a shared namespace.
+    /// Whether this row describes a shared namespace.
     pub fn is_space(&self) -> bool {
         self.name.starts_with(MOUNTS)
     }
 }
 
 impl EntryRow {
-    /// Whether it is the mount of a shared namespace.
+    /// Whether the entry is the mount of a shared namespace.
     pub fn is_mount(&self) -> bool {
         self.content == Content::Mount
     }

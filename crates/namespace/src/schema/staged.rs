@@ -1,4 +1,4 @@
-//! What is kept of small contents that are in no volume yet. See [`super::values`].
+//! Values for staged contents: small contents that are not yet in a volume. See [`super::values`].
 
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::Codec;
@@ -8,27 +8,25 @@ use serde::{Deserialize, Serialize};
 use super::often::often;
 use super::values::Row;
 
-/// How much is staged, changed in the same write as what it counts.
+/// The totals of the staged contents, updated in the same write as their rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StagingRow {
-    /// The number that the next copy gets. None is used twice.
+    /// The next staging number. Numbers are never reused.
     pub next: u64,
-    /// Copies.
+    /// Number of staged copies.
     pub contents: u64,
     /// The sum of their stored bytes.
     pub bytes: u64,
 }
 
-/// A copy that is in no volume yet.
+/// A staged copy with its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedRow {
-    /// Of which content.
     pub hash: ContentHash,
-    /// Which copy.
     pub copy: CopyId,
-    /// How its data are coded.
+    /// The encoding of `data`.
     pub codec: Codec,
-    /// What its needle will hold.
+    /// The bytes that the copy's needle will hold.
     pub data: StagedData,
 }
 

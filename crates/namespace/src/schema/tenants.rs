@@ -1,4 +1,4 @@
-//! What is kept of tenants beside their trees. See [`super::values`].
+//! Per-tenant rows outside the tree: the tenant, its keys, usage and pending renames. See [`super::values`].
 
 use std::fmt;
 
@@ -14,24 +14,23 @@ use crate::command::TokenHash;
 /// A tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantRow {
-    /// Its name.
     pub name: String,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// Whether it has a row of [`super::keys::moves`].
+    /// Whether the tenant has pending renames, in a row of [`super::keys::moves`].
     pub moving: bool,
-    /// No path of it has more bytes, or ever had.
+    /// An upper bound on the length of all its paths, past and present.
     pub path_bytes_max: u16,
-    /// No path of it has more segments, or ever had.
+    /// An upper bound on the depth of all its paths, past and present.
     pub path_depth_max: u16,
-    /// Since when it is suspended, in ms.
+    /// When the tenant was suspended, in ms.
     pub suspended_ms: Option<u64>,
-    /// Whether it has a row of [`super::encryption::encryption`].
+    /// Whether the tenant has a row of [`super::encryption::encryption`].
     pub is_encrypted: bool,
 }
 
 impl TenantRow {
-    /// A new one with an empty tree.
+    /// A new tenant with an empty tree.
     pub fn new(name: &str, created_ms: u64) -> Self {
         Self {
             name: name.to_owned(),
@@ -46,7 +45,7 @@ impl TenantRow {
 }
 
 impl TenantRow {
-    /// From what version 2 held, and version 3 added.
+    /// Builds a row from the fields of version 2 and the one that version 3 added.
     fn of_first(
         (name, created_ms, moving, path_bytes_max, path_depth_max): (String, u64, bool, u16, u16),
         suspended_ms: Option<u64>,
@@ -61,7 +60,8 @@ impl Row for TenantRow {
     const VERSION: u8 = 4;
     often!(Tenant);
 
-    /// That of one of which nothing newer is to be said is of an older version as ever: older filers beside this one write the same.
+    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
+    /// bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { name, created_ms, moving, path_bytes_max, path_depth_max, suspended_ms, is_encrypted } =
             self;
@@ -71,13 +71,13 @@ impl Row for TenantRow {
             (Some(_), false) => postcard::to_extend(&(first, suspended_ms), vec![3]),
             (_, true) => postcard::to_extend(self, vec![Self::VERSION]),
         };
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
-            // Version 1 kept no account of its paths: they may be as long as any.
+            // Version 1 did not track path lengths, so assume the maximum.
             Some((1, rest)) => match postcard::take_from_bytes::<(String, u64)>(rest) {
                 Ok(((name, created_ms), [])) => Ok(Self {
                     path_bytes_max: PATH_BYTES_MAX as u16,
@@ -99,28 +99,28 @@ impl Row for TenantRow {
     }
 }
 
-/// Large directories of a tenant that have a new name.
+/// A tenant's pending directory renames.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MovesRow {
-    /// No two overlap. The first is worked on.
+    /// No two overlap. The background job works on the first.
     pub moves: Vec<Move>,
 }
 
-/// A directory that has a new name, while rows are carried over to it.
+/// A pending rename: the directory has its new name, but its rows are still being moved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The old name, with its slash.
+    /// The old path, with its slash.
     pub from: String,
-    /// The new name, with its slash.
+    /// The new path, with its slash.
     pub to: String,
-    /// From this path on, counted from either name, rows still stand under the old one.
+    /// The cursor, relative to `from` and `to`. Rows from here onwards are still under the old path.
     pub next: Vec<u8>,
 }
 
-/// A key of a tenant: a bearer token with a name.
+/// A tenant's key: a named bearer token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRow {
-    /// The token's row.
+    /// The hash of the current secret, which identifies its token row.
     pub token: TokenHash,
     /// As in the token's row.
     pub principal: PrincipalId,
@@ -128,49 +128,48 @@ pub struct KeyRow {
     pub administrator: bool,
     /// As in the token's row.
     pub access: Access,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// The access key id of its secret; `None`: it has been the same since before secrets had any.
+    /// The secret's access key id. `None` for a secret that predates such ids.
     pub id: Option<KeyId>,
-    /// It opens nothing from this moment on, in ms.
+    /// The key is invalid from this time on, in ms.
     pub ends_ms: Option<u64>,
-    /// Secrets that it had before, and that may still be good.
+    /// Previous secrets that may still be valid.
     pub before: Vec<OldSecret>,
 }
 
-/// A secret that was replaced.
+/// A secret that was replaced by a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldSecret {
-    /// The token's row.
+    /// The hash of the secret, which identifies its token row.
     pub token: TokenHash,
     /// As in [`KeyRow::id`].
     pub id: Option<KeyId>,
-    /// It opens nothing from this moment on, in ms.
+    /// The secret is invalid from this time on, in ms.
     pub ends_ms: u64,
 }
 
 impl KeyRow {
-    /// All its secrets that may be good.
+    /// All of the key's secrets that may be valid.
     pub fn secrets(&self) -> impl Iterator<Item = (&TokenHash, Option<KeyId>)> {
         [(&self.token, self.id)].into_iter().chain(self.before.iter().map(|old| (&old.token, old.id)))
     }
 }
 
-/// The secret behind an access key id.
+/// The key of the `AccessKeyRow` for an access key id.
 pub fn access_key(id: KeyId) -> Key {
     key(Family::AccessKey, &[id.as_bytes()])
 }
 
-/// A secret for those who need it as it is, to verify what was signed with it.
+/// An encrypted copy of a secret, for verifying request signatures, which needs the secret itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyRow {
-    /// The row that says whose it is, and until when it is good.
+    /// Identifies the token row, which holds the principal and the expiry.
     pub token: TokenHash,
-    /// The secret.
     pub sealed: Sealed,
 }
 
-/// A secret that opens with a key which is kept elsewhere.
+/// A secret encrypted with a key that is stored elsewhere.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed(pub Vec<u8>);
 
@@ -180,31 +179,30 @@ impl fmt::Debug for Sealed {
     }
 }
 
-/// A tenant that was deleted, until nothing is left of it.
+/// A deleted tenant whose data is still being removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTenantRow {
-    /// The name that it had. Another may have it now.
+    /// The former name. Another tenant may have it now.
     pub name: String,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// When it was deleted, in ms.
+    /// The deletion time, in ms.
     pub deleted_ms: u64,
 }
 
-/// What a tenant uses.
+/// A tenant's usage and quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct UsageRow {
     /// The sum of its files' sizes.
     pub logical_bytes: u64,
-    /// Its files.
+    /// Number of files.
     pub files: u64,
-    /// Its directories, without the root.
+    /// Number of directories, excluding the root.
     pub directories: u64,
-    /// Bytes of uploads that are under way: of manifests that no entry has yet.
+    /// Bytes of uploads in progress, that is, of unpublished manifests.
     pub uploading_bytes: u64,
-    /// What it may use.
     pub quota: Quota,
-    /// What it has used: see [`crate::charging`].
+    /// Usage over time: see [`crate::charging`].
     pub meter: Option<Meter>,
 }
 
@@ -213,7 +211,8 @@ impl Row for UsageRow {
     const VERSION: u8 = 3;
     often!(Usage);
 
-    /// Without a meter it is version 2 as ever: older filers beside this one write the same.
+    /// A row without a meter is still encoded as version 2, so that older filers in the same group write
+    /// identical bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { logical_bytes, files, directories, uploading_bytes, quota, meter } = self;
         let start = |version| {
@@ -227,13 +226,13 @@ impl Row for UsageRow {
             }
             Some(_) => postcard::to_extend(self, start(Self::VERSION)),
         };
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
-            // Version 1 knew no quotas.
+            // Version 1 had no quotas.
             Some((1, rest)) => match postcard::take_from_bytes(rest) {
                 Ok(((logical_bytes, files, directories), [])) => {
                     Ok(Self { logical_bytes, files, directories, ..Self::default() })
@@ -251,21 +250,21 @@ impl Row for UsageRow {
     }
 }
 
-/// What a tenant may use. Beyond a hard limit nothing is stored; beyond a soft one it is said.
+/// A tenant's limits. Writes beyond a hard limit are refused; exceeding a soft limit only produces a warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Quota {
-    /// Bytes of its files and of its uploads that are under way.
+    /// Hard limit on the bytes of files and uploads in progress.
     pub hard_bytes: Option<u64>,
-    /// The same.
+    /// Soft limit on the same bytes.
     pub soft_bytes: Option<u64>,
-    /// Its files and directories.
+    /// Hard limit on the number of files and directories.
     pub hard_objects: Option<u64>,
-    /// The same.
+    /// Soft limit on the same number.
     pub soft_objects: Option<u64>,
 }
 
 impl Quota {
-    /// Whether anything is refused for it.
+    /// Whether any hard limit is set.
     pub fn is_hard(&self) -> bool {
         self.hard_bytes.is_some() || self.hard_objects.is_some()
     }
@@ -275,7 +274,8 @@ impl Row for KeyRow {
     const NAME: &'static str = "tenant-key";
     const VERSION: u8 = 2;
 
-    /// With one secret without an id it is version 1 as ever: older filers beside this one write the same.
+    /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
+    /// write identical bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { token, principal, administrator, access, created_ms, id, ends_ms, before } = self;
         let encoded = match (id, ends_ms, before.as_slice()) {
@@ -284,13 +284,13 @@ impl Row for KeyRow {
             }
             _ => postcard::to_extend(self, vec![Self::VERSION]),
         };
-        // Growing a Vec can't fail, and postcard refuses none of these types.
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
-            // Version 1 had one secret without an id, for good.
+            // Version 1 had a single secret, without an id or an expiry.
             Some((1, rest)) => match postcard::take_from_bytes(rest) {
                 Ok(((token, principal, administrator, access, created_ms), [])) => {
                     let (id, ends_ms, before) = (None, None, Vec::new());

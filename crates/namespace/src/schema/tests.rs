@@ -1,4 +1,4 @@
-//! Golden bytes: what stands here is on people's disks.
+//! Golden bytes. These encodings exist on users' disks and must not change.
 
 use hay_common::audit::{Action as Deed, Chain, Denied, Head, Outcome, Sealed, Stream};
 use hay_common::encryption::Encryption;
@@ -227,7 +227,7 @@ fn golden_values() {
     let h = "ab".repeat(32);
     check(FormatRow { version: 1 }, "0101");
     check(LogTimeRow { ms: 1_700_000_000_000, version: 3 }, "0280d095ffbc3103");
-    // As version 1 was.
+    // The version 1 encoding.
     assert_eq!(LogTimeRow::decode(&[1, 0xac, 2]).unwrap(), LogTimeRow { ms: 300, version: 1 });
     assert!(LogTimeRow::decode(&[1]).is_err());
     let row =
@@ -241,7 +241,7 @@ fn golden_values() {
         TenantRow { is_encrypted: true, ..TenantRow::new("a", 5) },
         "04016105000000 00 01".replace(' ', "").as_str(),
     );
-    // As version 1 was.
+    // The version 1 encoding.
     let old = TenantRow::decode(b"\x01\x07default\x05").unwrap();
     assert_eq!(old, TenantRow { path_bytes_max: 1024, path_depth_max: 128, ..TenantRow::new("default", 5) });
     assert!(TenantRow::decode(b"\x01\x07default").is_err());
@@ -269,7 +269,7 @@ fn golden_values() {
         Meter { day, paid: Some(7), found: Some(Found { round: 2, bytes: 6 }), round: 1, ..Meter::since(5) };
     let expected = "03ac02020104 01ac020000 0101 01 05 ac020000000000 0107 01 010206";
     check(UsageRow { meter: Some(meter), ..row }, expected.replace(' ', "").as_str());
-    // As version 1 was.
+    // The version 1 encoding.
     let old = UsageRow { logical_bytes: 300, files: 2, directories: 1, ..UsageRow::default() };
     assert_eq!(UsageRow::decode(&[1, 0xac, 2, 2, 1]).unwrap(), old);
     assert!(UsageRow::decode(&[1, 0xac, 2, 2]).is_err());
@@ -340,7 +340,7 @@ fn golden_values() {
         &format!("01ac0201{h}ac02"),
     );
     check(SessionRow { expires_ms: 5, highest: 300, used_ms: 4 }, "0205ac0204");
-    // As version 1 was.
+    // The version 1 encoding.
     let old = SessionRow::decode(&[1, 0x80, 0xb8, 0x99, 0x29, 0xac, 0x02]).unwrap();
     assert_eq!(old, SessionRow { expires_ms: 86_400_000, highest: 300, used_ms: 0 });
     assert!(SessionRow::decode(&[1, 5]).is_err());
@@ -674,7 +674,7 @@ fn there_is_room_at_once_for_a_content_and_what_brings_it() {
     };
     let proposal = Proposal { wall_ms: 5, op: Op::Client(command) };
     let (stored, sent) = (row.encode(), proposal.encode());
-    // It would be twice as much where the checksum behind the data made it grow.
+    // The capacity would double if the checksum after the data had made the buffer grow.
     assert!(stored.capacity() < 5_000 && sent.capacity() < 5_000);
     assert_eq!((StagedRow::decode(&stored), Proposal::decode(&sent)), (Ok(row), Ok(proposal)));
 }
@@ -827,8 +827,8 @@ fn golden_commands() {
     check(Proposal { wall_ms: 5, op: forget }, &format!("01050701{h}10{M}03effdb6f50d"));
 }
 
-/// Filers of one group, and a filer and its own log, come to the same rows only with the same numbers. Who needs another one has the command
-/// say it, as `Condemn` does.
+/// Filers of one group, and a filer that replays its own log, produce the same rows only with the same
+/// limits. A limit that must vary has to travel in the command, as in `Condemn`.
 #[test]
 fn what_commands_are_bounded_by_belongs_to_the_format() {
     use hay_common::limits::*;

@@ -1,7 +1,7 @@
-//! What is kept of uploads that take several requests: keys and values. See [`super::keys`] and [`super::values`].
+//! Keys and values of resumable uploads. See [`super::keys`] and [`super::values`].
 //!
-//! What has come of a file stands where the chunks of every file do: in the rows of a manifest that no entry has yet, and that has the upload's
-//! id. So a file of a million chunks needs one row more when it is complete.
+//! An upload's chunks are stored like any file's, in the rows of an unpublished manifest that has the
+//! upload's id. Completing even a file of a million chunks therefore adds only one row.
 
 use std::ops::Range;
 
@@ -12,29 +12,29 @@ use super::keys::{Family, Key, key, under};
 use super::values::{Answer, Row};
 use crate::command::PutFile;
 
-/// Names an upload: it is its principal's alone, in whosever tree its file is to stand.
+/// The full identifier of an upload. An upload belongs to the principal that started it, whichever tree it
+/// targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// Whose tree it is.
+    /// The tenant that owns the target tree.
     pub tenant: TenantId,
-    /// Who has begun it.
+    /// The principal that started the upload.
     pub principal: PrincipalId,
-    /// Which.
     pub id: UploadId,
 }
 
 impl Place {
-    /// An upload that is under way.
+    /// The key of the upload while it is in progress.
     pub fn upload(&self) -> Key {
         self.within(Family::Upload, &[])
     }
 
-    /// What came of one that is over.
+    /// The key of the upload's result after completion.
     pub fn done(&self) -> Key {
         self.within(Family::UploadDone, &[])
     }
 
-    /// Either, by its expiry.
+    /// The expiry index key, for either state.
     pub fn expiry(&self, expires_ms: u64) -> Key {
         self.within(Family::UploadExpiry, &expires_ms.to_be_bytes())
     }
@@ -43,12 +43,12 @@ impl Place {
         key(family, &[front, self.tenant.as_bytes(), self.principal.as_bytes(), self.id.as_bytes()])
     }
 
-    /// The manifest in whose rows its chunks stand.
+    /// The manifest that holds the upload's chunks.
     pub fn manifest(&self) -> ManifestId {
         ManifestId(self.id.0)
     }
 
-    /// That at the end of a key of any of the three.
+    /// Parses the identifier from the end of any of the three keys.
     pub fn in_key(key: &[u8]) -> Option<Self> {
         let (rest, id) = key.split_last_chunk::<16>()?;
         let (rest, principal) = rest.split_last_chunk::<16>()?;
@@ -61,64 +61,64 @@ impl Place {
     }
 }
 
-/// The uploads of a principal that are under way in a tree, or of all in it.
+/// The uploads in progress in a tree, optionally for one principal.
 pub fn uploads(tenant: TenantId, principal: Option<PrincipalId>) -> Range<Key> {
     let principal = principal.as_ref().map(|id| id.as_bytes().as_slice());
     under(key(Family::Upload, &[tenant.as_bytes(), principal.unwrap_or_default()]))
 }
 
-/// What came of all uploads into a tree.
+/// The results of all completed uploads in a tree.
 pub fn all_done(tenant: TenantId) -> Range<Key> {
     under(key(Family::UploadDone, &[tenant.as_bytes()]))
 }
 
-/// How the bytes of an upload come.
+/// The order in which an upload's bytes arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Arrival {
     /// In pieces of this size, in any order.
     Pieces {
-        /// The last one may have less.
+        /// The last piece may be shorter.
         bytes: u32,
     },
-    /// Each behind those before it.
+    /// Sequentially.
     InOrder,
 }
 
-/// An upload that is under way.
+/// An upload in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadRow {
-    /// The put that it ends in, but for its content. Without a path: it is a part of which others make a file.
+    /// The put that completes the upload, without its content. An empty path marks a part for later
+    /// concatenation.
     pub file: PutFile,
-    /// Bytes of the whole, once that is known.
+    /// The total size in bytes, once known.
     pub size: Option<u64>,
-    /// How they come.
     pub arrival: Arrival,
-    /// SHA-256 of the whole, where it was announced.
+    /// SHA-256 of the whole file, if the client declared it.
     pub digest: Option<[u8; 32]>,
-    /// What a protocol has to give back as it came.
+    /// Opaque protocol metadata that is returned to the client unchanged.
     pub note: String,
-    /// When it was begun, in ms.
+    /// The start time, in ms.
     pub begun_ms: u64,
-    /// How long it is kept after something has come.
+    /// How long the upload is kept after data last arrived.
     pub life_ms: u64,
-    /// Given up then, in log time.
+    /// The expiry, in log time.
     pub expires_ms: u64,
-    /// How often something that had come gave way to something else.
+    /// Number of times that received data was replaced.
     pub replaced: u64,
 }
 
-/// What came of an upload that is over.
+/// The result of a completed upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadDoneRow {
-    /// What completing it gave; of a part the upload that it went into.
+    /// The reply to the completion. For a part, it names the upload that the part went into.
     pub answer: Answer,
-    /// Where the file stands.
+    /// The file's path.
     pub path: String,
-    /// Its media type.
+    /// The file's media type.
     pub content_type: Option<String>,
     /// As in [`UploadRow::note`].
     pub note: String,
-    /// Forgotten then, in log time.
+    /// The expiry, in log time.
     pub expires_ms: u64,
 }
 

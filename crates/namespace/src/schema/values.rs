@@ -1,6 +1,6 @@
-//! The values of every row: a version byte, then postcard. Enums grow at their ends only.
+//! The values of all rows: a version byte followed by postcard. Enum variants may only be appended.
 //!
-//! A value of a newer version is refused, never guessed at. Fields are added by a new version of the row.
+//! Adding a field requires a new row version. A value with a newer version is refused, never guessed at.
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, PrincipalId, ShareId, TenantId};
@@ -20,88 +20,95 @@ pub use super::sessions::{Answer, IdempotencyRow, SessionRow};
 pub use super::staged::*;
 pub use super::tenants::*;
 
-/// The version of the whole layout; stands in the row [`super::keys::format`].
+/// The version of the database layout, stored in the row [`super::keys::format`].
 pub const FORMAT_VERSION: u32 = 2;
 
-/// The newest version of what commands do that this program knows.
+/// The highest state-machine version that this program supports.
 ///
-/// Filers that run side by side must come to the same rows. So a release that has a command do something else raises this, and does the
-/// new only where the version that is in use says so: `Context::version`. That follows when all filers know it (docs/design/metadata.md).
+/// Filers of one group must produce identical rows. A release that changes a command's behaviour therefore
+/// raises this number, and uses the new behaviour only if the active version (`Context::version`) allows it.
+/// The active version is raised once all filers support it (docs/design/metadata.md).
 ///
-/// 2: there is an audit log ([`crate::audit::SINCE`]), tenants let others into their trees ([`PERMISSIONS_SINCE`]), and share by
-/// references ([`crate::shares::SINCE`]).
+/// Version 2 adds the audit log ([`crate::audit::SINCE`]), permissions ([`PERMISSIONS_SINCE`]) and shares
+/// ([`crate::shares::SINCE`]).
 ///
-/// 3: tenants are told what others do in their trees ([`crate::audit::GUESTS_SINCE`]), there are links between these
-/// ([`crate::links::SINCE`]), tenants have users and groups, and secrets of keys are replaced ([`crate::people::SINCE`]).
+/// Version 3 adds auditing of cross-tenant access ([`crate::audit::GUESTS_SINCE`]), links
+/// ([`crate::links::SINCE`]), and users, groups and key rotation ([`crate::people::SINCE`]).
 ///
-/// 4: there are shared namespaces ([`crate::spaces::SINCE`]), issuers of tokens vouch for users ([`crate::people::identities::SINCE`]), files come by several requests
-/// ([`crate::uploads::SINCE`]), and tenants have meters ([`crate::charging::SINCE`]). One command tells of many readings
-/// ([`crate::audit::READS_SINCE`]), and tenants may count on each other's contents ([`crate::across::SINCE`]).
-/// Contents are encrypted at rest ([`crate::encryption::SINCE`]), large files have leaves in common ([`crate::leaves::SINCE`]), and files are made of others
-/// ([`crate::compose::SINCE`]).
-/// Files may be cut where their content says so ([`crate::chunking::SINCE`]).
-/// What was stored for a command that is refused is collected ([`crate::uploads::SINCE`]).
+/// Version 4 adds:
+/// - shared namespaces ([`crate::spaces::SINCE`]);
+/// - OpenID Connect identities ([`crate::people::identities::SINCE`]);
+/// - resumable uploads, and garbage collection of refused commands' copies ([`crate::uploads::SINCE`]);
+/// - usage metering ([`crate::charging::SINCE`]);
+/// - batched audit records of reads ([`crate::audit::READS_SINCE`]);
+/// - upload deduplication across tenants ([`crate::across::SINCE`]);
+/// - encryption at rest ([`crate::encryption::SINCE`]);
+/// - shared manifest leaves ([`crate::leaves::SINCE`]);
+/// - server-side copies ([`crate::compose::SINCE`]);
+/// - content-defined chunking ([`crate::chunking::SINCE`]).
 ///
-/// 5: what others change in a tenant's tree is told apart from what they read ([`crate::audit::GUEST_CHANGES_SINCE`]), and who removes what is left of a shared
-/// namespace in his own tenant's log ([`crate::audit::CLOSED_MOUNTS_SINCE`]).
-/// Who goes on with removing a directory removes no other one that has its name by now ([`crate::delete::SINCE`]).
-/// Only so many rows are looked at to find out what somebody in many groups may do. A tenant has no more bytes than every engine can count.
+/// Version 5 adds:
+/// - a separate audit stream for cross-tenant writes ([`crate::audit::GUEST_CHANGES_SINCE`]);
+/// - auditing of a closed mount's removal in the caller's own log ([`crate::audit::CLOSED_MOUNTS_SINCE`]);
+/// - recursive deletes that never continue in another directory of the same name ([`crate::delete::SINCE`]);
+/// - a limit on the rows read to find a caller's groups and their grants;
+/// - a limit on a tenant's bytes that every engine can represent.
 pub const STATE_VERSION: u8 = 5;
-/// From this version on there are permissions, and commands that grant them.
+/// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
-/// Nearly all rows and commands take less, encoded.
+/// Nearly all rows and commands encode to fewer bytes than this.
 const ENCODED_BYTES_USUAL: usize = 384;
 
-/// Stored bytes that can't be used.
+/// Why a stored value cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeRowError {
-    /// Not what was written.
+    /// The bytes are corrupt.
     #[error("a row of {row} is damaged")]
     Damaged {
-        /// Which kind of row.
+        /// The kind of row.
         row: &'static str,
     },
     /// Written by a later version of this program.
     #[error("a row of {row} has version {found}; this program reads up to {known}: use the newer program")]
     NewerVersion {
-        /// Which kind of row.
+        /// The kind of row.
         row: &'static str,
         /// The version that was found.
         found: u8,
-        /// The newest that is known.
+        /// The highest supported version.
         known: u8,
     },
 }
 
-/// A value with a version byte in front.
+/// A stored value, prefixed with a version byte.
 pub trait Row: Serialize + DeserializeOwned {
-    /// What it is, for errors.
+    /// The row's name in error messages.
     const NAME: &'static str;
-    /// The version that is written.
+    /// The current version of the encoding.
     const VERSION: u8 = 1;
-    /// Whether nearly every command reads or changes such a row: see [`Often`].
+    /// Whether this is a hot row, which nearly every command reads or changes: see [`Often`].
     const IS_OFTEN: bool = false;
 
-    /// Where it [is one of those](Self::IS_OFTEN).
+    /// Converts to the cached form, if this [is a hot row](Self::IS_OFTEN).
     fn to_often(&self) -> Option<Often> {
         None
     }
 
-    /// The same back.
+    /// Converts back from the cached form.
     fn of_often(_: Often) -> Option<Self> {
         None
     }
 
-    /// Bytes of a content that it brings: by these it is longer than others.
+    /// The bytes of file content in the value, used to size the encoding buffer.
     fn content_bytes(&self) -> usize {
         0
     }
 
-    /// As it is stored.
+    /// Encodes the value for storage.
     fn encode(&self) -> Vec<u8> {
         let content = self.content_bytes();
-        // postcard pushes byte by byte, which is cheaper where there is room for sure.
+        // postcard pushes single bytes, which is cheaper into a fixed buffer than into a `Vec`.
         let mut usual = [0; ENCODED_BYTES_USUAL];
         if content < ENCODED_BYTES_USUAL
             && let Ok(bytes) = postcard::to_slice(self, &mut usual)
@@ -110,20 +117,20 @@ pub trait Row: Serialize + DeserializeOwned {
         }
         let mut bytes = Vec::with_capacity(2 * ENCODED_BYTES_USUAL + content);
         bytes.push(Self::VERSION);
-        // Growing a Vec can't fail, and no row holds a type that postcard refuses.
+        // Growing a `Vec` cannot fail, and postcard supports all types that rows contain.
         postcard::to_extend(self, bytes).unwrap_or_default()
     }
 
-    /// Reads what [`Row::encode`] wrote.
+    /// Decodes what [`Row::encode`] wrote.
     ///
     /// # Errors
-    /// Says whether it is damaged or newer.
+    /// The error distinguishes corrupt data from a newer version.
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         decode_current(bytes)
     }
 }
 
-/// Reads a row of the version that is written.
+/// Decodes a row of the current version.
 pub(super) fn decode_current<R: Row>(bytes: &[u8]) -> Result<R, DecodeRowError> {
     let damaged = DecodeRowError::Damaged { row: R::NAME };
     match bytes.split_first() {
@@ -161,23 +168,23 @@ impl Row for Counters {
     often!(Counters);
 }
 
-/// The row of a key that says everything by itself.
+/// The empty value of a row whose key holds all its information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark;
 
-/// The version of the whole layout.
+/// The version of the database layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormatRow {
     /// See [`FORMAT_VERSION`].
     pub version: u32,
 }
 
-/// What all commands read.
+/// The log time and state-machine version, which every command reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogTimeRow {
-    /// The time that the log carries, in milliseconds since 1970. Never goes back.
+    /// The clock replicated in the log, in ms since the Unix epoch. Never decreases.
     pub ms: u64,
-    /// The version of what commands do: see [`STATE_VERSION`]. Never goes back.
+    /// The active state-machine version: see [`STATE_VERSION`]. Never decreases.
     pub version: u8,
 }
 
@@ -188,7 +195,7 @@ impl Row for LogTimeRow {
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
-            // Version 1 held the time alone.
+            // Version 1 held only the time.
             Some((1, rest)) => match postcard::take_from_bytes(rest) {
                 Ok((ms, [])) => Ok(Self { ms, version: 1 }),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
@@ -198,81 +205,79 @@ impl Row for LogTimeRow {
     }
 }
 
-/// Sums over all tenants, changed in the same write as what they count.
+/// Totals over all tenants, updated in the same write as the rows that they count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counters {
-    /// Rows of own/.
+    /// Number of `Own` rows.
     pub contents_owned: u64,
-    /// The sum of the references in own/.
+    /// The sum of the reference counts in `Own` rows.
     pub references: u64,
-    /// Rows of copy/.
+    /// Number of `Copy` rows.
     pub copies: u64,
-    /// The sum of their stored bytes.
+    /// The stored bytes of all copies.
     pub copy_bytes: u64,
     /// Rows of the delete queue.
     pub delete_queue: u64,
-    /// Manifests that no entry has yet.
+    /// Manifests that no entry uses yet.
     pub manifests_unpublished: u64,
-    /// Manifests that entries have.
+    /// Manifests in use.
     pub manifests_published: u64,
     /// Manifests whose references are being dropped.
     pub manifests_draining: u64,
-    /// Rows of session/.
+    /// Number of `Session` rows.
     pub sessions: u64,
 }
 
-/// What is being collected, and what was.
+/// Garbage collection counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CollectedRow {
-    /// Copies whose needles are being deleted.
+    /// Copies that are marked for deletion.
     pub condemned: u64,
     /// Their stored bytes.
     pub condemned_bytes: u64,
-    /// Copies that are gone, since the first.
+    /// Copies collected so far, cumulative.
     pub gone: u64,
     /// Their stored bytes.
     pub gone_bytes: u64,
 }
 
-/// Where the delete queue begins.
+/// The start of the unprocessed part of the delete queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueBeginRow {
-    /// No key of the queue is less, now or ever again.
+    /// A lower bound on all present and future keys of the queue.
     pub key: Vec<u8>,
 }
 
-/// A copy whose needle is being deleted. Its name and its volume stand in the key.
+/// A copy that is marked for deletion. The key holds its volume, hash and id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CondemnedRow {
     /// The needle's cookie.
     pub cookie: Cookie,
-    /// Since when, in log time.
+    /// When the copy was marked, in log time.
     pub since_ms: u64,
 }
 
-/// The tenant behind a name.
+/// Maps a name to its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantNameRow {
-    /// Which.
     pub tenant: TenantId,
 }
 
-/// The principal behind a bearer token.
+/// The principal that a bearer token identifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRow {
-    /// Which principal.
     pub principal: PrincipalId,
-    /// Whose tree its paths name.
+    /// The tenant whose tree the token's paths refer to.
     pub tenant: TenantId,
-    /// Whether it administers the cluster.
+    /// Whether the principal is a cluster administrator.
     pub administrator: bool,
-    /// What it may do in the tenant's tree.
+    /// The token's access to the tenant's tree.
     pub access: Access,
-    /// What the user is to the tenant whose key it is; `None`: the key is the tenant's own.
+    /// The role of the user who holds the key, or `None` for one of the tenant's own keys.
     pub user: Option<Role>,
-    /// It opens nothing from this moment on, in ms.
+    /// The token is invalid from this time on, in ms.
     pub ends_ms: Option<u64>,
-    /// Whether its tenant is suspended: then it opens nothing either.
+    /// Whether the tenant is suspended, which disables the token.
     pub is_suspended: bool,
 }
 
@@ -281,85 +286,77 @@ pub struct TokenRow {
 pub enum Access {
     /// Read only.
     Read,
-    /// Read and change.
+    /// Read and write.
     Write,
 }
 
-/// What stands at a path.
+/// The file, directory or link at a path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryRow {
-    /// Never used again.
+    /// Never reused.
     pub id: EntryId,
-    /// Which version of the file this is, once versions are kept.
+    /// The file's version. Reserved for versioning.
     pub version: Option<u128>,
-    /// Whether this version says that the file is gone.
+    /// Whether this version marks the file as deleted.
     pub delete_marker: bool,
-    /// What it holds.
     pub content: Content,
-    /// Milliseconds since 1970 on the clock of whoever proposed the change.
+    /// The proposer's clock at the last change, in ms since the Unix epoch.
     pub modified_ms: u64,
-    /// What else is known of it.
     pub attributes: Vec<Attribute>,
 }
 
-/// What an entry holds.
+/// The kind and content of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// It is a directory.
     Directory,
-    /// A file without bytes.
+    /// An empty file.
     Empty,
-    /// A file of one chunk, which the entry counts on itself.
+    /// A file of one chunk, which the entry references directly.
     Chunk(Chunk),
-    /// A file of several chunks, which the manifest counts on.
+    /// A file of several chunks, which its manifest references.
     Manifest {
-        /// Which manifest.
         id: ManifestId,
-        /// The hash of its root.
+        /// The root of the manifest's hash tree.
         root: ContentHash,
-        /// Chunks.
         chunk_count: u32,
-        /// Bytes.
+        /// Size in bytes.
         size: u64,
     },
-    /// It is a link: an attribute says where it leads.
+    /// A link. `Attribute::LeadsTo` holds its target.
     Link,
-    /// It is the mount of a shared namespace: the same says which.
+    /// The mount of a shared namespace, which `Attribute::LeadsTo` names.
     Mount,
 }
 
-/// One attribute of an entry. Each kind stands at most once, save those with a name.
+/// An attribute of an entry. Each kind occurs at most once, except those that name a protocol or algorithm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Attribute {
-    /// The media type, as the writer gave it.
+    /// The media type that the client supplied.
     ContentType(String),
-    /// Pairs of the writer's, in the order of names.
+    /// The client's name-value pairs, ordered by name.
     UserMetadata(Vec<(String, String)>),
-    /// The ETag that another protocol gave.
+    /// An ETag assigned by another protocol.
     EntityTag {
-        /// Which protocol.
         protocol: String,
-        /// Its ETag.
         value: String,
     },
     /// A checksum of the whole file.
     Checksum {
-        /// As in `sha256`, `crc32c`.
+        /// For example `sha256` or `crc32c`.
         algorithm: String,
-        /// Its bytes.
         digest: Vec<u8>,
     },
-    /// There may be tuples that name it. Without this nobody looks for them.
+    /// The entry may have permission tuples. Without this flag, checks skip the lookup.
     Granted,
-    /// It came by this share, and can be read until that is withdrawn.
+    /// The file was imported from this share, and is readable until the share is revoked.
     Imported(ShareId),
-    /// It is a link, and leads there.
+    /// The target of a link or mount.
     LeadsTo(LeadsTo),
-    /// Nothing is stored by way of this link: who made it does not act for his tenant.
+    /// The link cannot be written through, because an ordinary user created it.
     ForReading,
 }
 
-/// SHA-256 of nothing.
+/// SHA-256 of the empty input.
 pub const EMPTY_HASH: ContentHash = ContentHash([
     0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9, 0x24, 0x27,
     0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52, 0xb8, 0x55,
@@ -376,7 +373,7 @@ impl Content {
         }
     }
 
-    /// Bytes of the file.
+    /// The file's size in bytes.
     pub fn size(&self) -> u64 {
         match self {
             Self::Directory | Self::Empty | Self::Link | Self::Mount => 0,
@@ -385,7 +382,7 @@ impl Content {
         }
     }
 
-    /// Chunks of the file.
+    /// The file's number of chunks.
     pub fn chunk_count(&self) -> u32 {
         match self {
             Self::Directory | Self::Empty | Self::Link | Self::Mount => 0,
@@ -394,7 +391,7 @@ impl Content {
         }
     }
 
-    /// The manifest, where there is one.
+    /// The file's manifest, if it has one.
     pub fn manifest(&self) -> Option<ManifestId> {
         match self {
             Self::Manifest { id, .. } => Some(*id),
@@ -404,7 +401,7 @@ impl Content {
 }
 
 impl EntryRow {
-    /// A directory made at `modified_ms`.
+    /// A directory created at `modified_ms`.
     pub fn directory(id: EntryId, modified_ms: u64) -> Self {
         Self {
             id,
@@ -416,12 +413,12 @@ impl EntryRow {
         }
     }
 
-    /// Whether there may be tuples that name it.
+    /// Whether the entry may have permission tuples.
     pub fn is_granted(&self) -> bool {
         self.attributes.contains(&Attribute::Granted)
     }
 
-    /// What a caller may know of it.
+    /// Converts the row to the form that callers receive.
     pub fn into_info(self, path: String) -> EntryInfo {
         let (mut content_type, mut user_metadata) = (None, Vec::new());
         for attribute in self.attributes {
@@ -460,68 +457,66 @@ impl EntryRow {
 /// A copy of a content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyRow {
-    /// Where it is, how it is coded, whether it may be relied on.
+    /// The copy's location, encoding and state.
     pub copy: Copy,
-    /// The key id of an encrypted copy.
+    /// The secret's id, if the copy is encrypted with a tenant's own secret.
     pub key: Option<u128>,
 }
 
-/// Where a manifest stands in its life.
+/// The lifecycle state of a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManifestState {
-    /// Chunks arrive.
+    /// Chunks are still arriving.
     Unpublished {
-        /// Given up then, in log time, unless another batch comes.
+        /// The expiry, in log time. Each batch extends it.
         expires_ms: u64,
-        /// Chunks that have come.
+        /// Chunks received so far.
         chunks: u32,
-        /// Their bytes.
+        /// Their total size.
         bytes: u64,
     },
-    /// Entries have it.
+    /// In use by entries.
     Published {
-        /// How many; of a leaf, how many rows of files. Never 0.
+        /// The reference count: entries, or for a shared leaf, rows of files. Never 0.
         entries: u64,
-        /// The hash of its root.
+        /// The root of the hash tree.
         root: ContentHash,
-        /// Chunks.
         chunk_count: u32,
-        /// Bytes.
+        /// Size in bytes.
         size: u64,
     },
-    /// Its references are being dropped, from the first on.
+    /// Its chunk references are being dropped, starting with the first.
     Draining,
 }
 
-/// A list of chunks.
+/// The header row of a manifest, the chunk list of a large file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestRow {
-    /// Where it stands.
     pub state: ManifestState,
-    /// As in [`Attribute::Imported`], for those who read it by itself.
+    /// As in [`Attribute::Imported`], for reads that address the manifest directly.
     pub came_by: Option<ShareId>,
-    /// Of one that is not published: how the least secret of its chunks is kept.
+    /// For an unpublished manifest, the weakest encryption mode among its chunks.
     pub kept: Encryption,
 }
 
 impl ManifestRow {
-    /// One of which nothing more is to be said.
+    /// A row without a share or encryption.
     pub fn new(state: ManifestState) -> Self {
         Self { state, came_by: None, kept: Encryption::None }
     }
 }
 
-/// Some chunks of a manifest.
+/// A run of consecutive chunks in a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefsRow {
-    /// Where the first of them begins in the file, in bytes.
+    /// The byte offset of the first chunk in the file.
     pub offset: u64,
-    /// In the order of the file.
+    /// In file order.
     pub chunks: Vec<Chunk>,
 }
 
 impl RefsRow {
-    /// Where the last of them ends in the file.
+    /// The byte offset just past the last chunk.
     pub fn end_offset(&self) -> u64 {
         self.offset + self.chunks.iter().map(|c| u64::from(c.size)).sum::<u64>()
     }

@@ -1,8 +1,8 @@
-//! Imports: entries of one tenant's own on contents of another's.
+//! Imports from shares. An import creates entries in the importer's tree that reference the owner's copies.
 //!
-//! Up to [`IMPORT_AT_ONCE_MAX`] files, directories and chunks come in the commit that begins an import, so that it is seen whole or not at all.
-//! Where there are more, further commits go on from a row that says how far it is: whoever asked has them sent one after the other. Each file is
-//! taken as it is when its turn comes.
+//! The first commit imports up to [`IMPORT_AT_ONCE_MAX`] files, directories and chunks, so a small import is
+//! atomic. For a larger one, the gateway sends further commands in turn, which continue from a progress row.
+//! Each file is imported in the state that it has when the import reaches it.
 
 use hay_common::audit::Action as Deed;
 use hay_common::encryption::Encryption;
@@ -30,7 +30,8 @@ use crate::schema::values::{
 use crate::tenants::is_open;
 use crate::{audit, charging, content, leaves, put, quota};
 
-/// Begins an import. A wrong password is counted, and therefore no refusal: what is refused leaves nothing.
+/// Starts an import. A wrong password gives a reply instead of a refusal, because a refusal would roll back
+/// the attempt counter.
 pub(super) fn begin(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -71,7 +72,7 @@ pub(super) fn begin(
     Ok(answer(wanted.import, &import))
 }
 
-/// Brings more of an import.
+/// Applies the next step of an import.
 pub(super) fn go_on(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -105,7 +106,8 @@ fn answer(import: ImportId, row: &ImportRow) -> SharingAnswer {
     SharingAnswer::Imported { import, sums: row.sums, is_directory, more }
 }
 
-/// The share behind a reference. Those of a tenant that was deleted are over with it, and go later; those of a suspended one are hidden.
+/// Finds the share for a reference. Shares of a deleted tenant end with it, although their rows are removed
+/// later. Those of a suspended tenant are hidden.
 fn behind(
     context: &Context<'_, '_>,
     wanted: &ImportShared,
@@ -123,7 +125,8 @@ fn lets_in(context: &Context<'_, '_>, share: &ShareRow, tenant: TenantId) -> App
     if !share.allowed.is_empty() && share.allowed.iter().all(|allowed| allowed.tenant != Some(tenant)) {
         return refuse(ErrorCode::Forbidden, "this reference is for other tenants");
     }
-    // By the clock where the log time is behind it: what has expired must not hold again after a standstill.
+    // Use the wall clock if log time lags, so that an expired share does not become valid again after
+    // downtime.
     if share.expires_ms.is_some_and(|ms| ms <= context.wall_ms.max(context.log_ms)) {
         return refuse(ErrorCode::ShareEnded, "this reference has expired: ask its owner for another one");
     }
@@ -134,13 +137,14 @@ fn lets_in(context: &Context<'_, '_>, share: &ShareRow, tenant: TenantId) -> App
     Ok(())
 }
 
-/// Whether what was shared stands where it did. Nothing else that has its name is shared: not for an import that is under way either.
+/// Whether the shared entry is still at its path. Another entry at that path is not shared, even for an
+/// import in progress.
 fn still_stands(context: &Context<'_, '_>, owner: TenantId, share: &ShareRow) -> Result<bool, RowsError> {
     let there = entry_at(&Tree::of(context.batch, owner)?, owner, &share.path)?;
     Ok(there.is_some_and(|there| there.id == share.entry))
 }
 
-/// Finds out what comes where. Nothing may be there.
+/// Builds the progress row of a new import. The target path must be free.
 fn place(
     context: &Context<'_, '_>,
     tenant: TenantId,
@@ -167,7 +171,7 @@ fn place(
     })
 }
 
-/// Both tenants are told, each in its own log.
+/// Records the import in the audit logs of both tenants.
 fn tell(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -183,7 +187,7 @@ fn tell(
     audit::record_some(context, told, AUDIT_SHARES_KEPT_MAX)
 }
 
-/// Keeps account of an import that goes on. Where there are too many, one that is through is forgotten, or else the oldest.
+/// Stores the progress of an unfinished import. At the limit, evicts a completed import, or else the oldest.
 fn remember(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -204,7 +208,7 @@ fn remember(
     Ok(())
 }
 
-/// Brings the next entries, and counts their bytes for both tenants.
+/// Imports the next entries, and meters their bytes for both tenants.
 fn bring(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -218,7 +222,7 @@ fn bring(
     Ok(charging::imported(context, (import.owner, who.tenant), bytes)?)
 }
 
-/// Brings the next entries, and moves the account of them on.
+/// Imports the next entries and advances the cursor.
 fn step(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -246,7 +250,7 @@ fn step(
     }
     if !more {
         import.next = None;
-        // The owner has removed the file that was under way.
+        // The owner has deleted the partly imported file.
         if let Some((_, begun)) = import.part.take() {
             manifest::abandon(context, who, begun)?;
         }
@@ -256,7 +260,7 @@ fn step(
 
 type Found = Vec<(Vec<u8>, EntryRow)>;
 
-/// The rows that will be asked for: what stands at the new path of each entry, and what both tenants have of its content.
+/// The keys to prefetch: the target path of each entry, and both tenants' references to its content.
 fn wanted(import: &ImportRow, tenant: TenantId, found: &Found) -> Vec<Key> {
     let mut wanted = Vec::new();
     for (below, entry) in found {
@@ -270,7 +274,7 @@ fn wanted(import: &ImportRow, tenant: TenantId, found: &Found) -> Vec<Key> {
     wanted
 }
 
-/// The next entries of what is shared, each with its path below that, and whether there are more.
+/// Returns the next shared entries, each with its path relative to the share, and whether there are more.
 fn to_come(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Found, bool), RowsError> {
     let (mut found, mut bytes, mut more) = (Vec::new(), 0, false);
     let Some(next) = &import.next else { return Ok((found, more)) };
@@ -292,7 +296,7 @@ fn to_come(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Found, bo
     Ok((found, more))
 }
 
-/// Ids for an entry and for directories above it. No other import has them.
+/// Allocates ids for an entry and its parent directories. No other import uses the same ids.
 fn draw(id: ImportId, import: &mut ImportRow) -> u128 {
     let ids = id.0.as_u128().wrapping_add(1 + u128::from(import.ids));
     import.ids += 1 + PATH_DEPTH_MAX as u64;
@@ -314,7 +318,7 @@ fn take_directory(
     Ok(true)
 }
 
-/// Brings a file. Says whether it is whole: one with many chunks may take several commands.
+/// Imports a file. Returns whether it is complete, since a large file may take several commands.
 fn take_file(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -335,7 +339,7 @@ fn take_file(
     };
     let before = quota::usage(context.batch, who.tenant)?;
     let place = match put::place(context.batch, who.tenant, &wanted) {
-        // What somebody stored there since the import began stays, a link too.
+        // Keep whatever was stored at the target since the import began, including a link.
         Err(Refusal::Failure(Failure { code: ErrorCode::IsLink, .. })) => None,
         place => Some(place?).filter(|place| place.there.is_none()),
     };
@@ -358,7 +362,7 @@ fn take_file(
             else {
                 return Ok(false);
             };
-            // It is kept as its owner keeps it.
+            // The chunks keep the owner's encryption.
             manifest::publish(context, who.tenant, id, (root, chunk_count, size), Encryption::None)?;
             Content::Manifest { id, root, chunk_count, size }
         }
@@ -372,19 +376,21 @@ fn take_file(
     Ok(true)
 }
 
-/// Whether an attribute goes with a file's content to whoever imports it. What it says of the entry itself stays with the owner's.
+/// Whether an attribute describes the content and is therefore imported. Attributes of the entry itself stay
+/// with the owner.
 fn tells_of_content(attribute: &Attribute) -> bool {
     match attribute {
         Attribute::ContentType(_)
         | Attribute::UserMetadata(_)
         | Attribute::EntityTag { .. }
         | Attribute::Checksum { .. } => true,
-        // Whom the owner lets into his tree is not let into another's.
+        // Grants in the owner's tree must not carry over to the importer's.
         Attribute::Granted | Attribute::Imported(_) | Attribute::LeadsTo(_) | Attribute::ForReading => false,
     }
 }
 
-/// Makes a manifest with the chunks of another tenant's, or goes on with it. Gives its id once it has all of them.
+/// Starts or continues a manifest with the chunks of the owner's manifest. Returns its id once it is
+/// complete.
 fn take_chunks(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -397,7 +403,7 @@ fn take_chunks(
             Some(ManifestRow { state: ManifestState::Unpublished { chunks, .. }, .. }) if of == theirs => {
                 (id, chunks)
             }
-            // The owner has replaced the file meanwhile, or so much time has passed that the begun one was given up.
+            // The owner has replaced the file in the meantime, or the partial manifest has expired.
             _ => {
                 manifest::abandon(context, who, id)?;
                 (new, 0)
@@ -410,7 +416,8 @@ fn take_chunks(
             import.part = Some((theirs, manifest));
             return Ok(None);
         }
-        // As much as stands together: rows may have been laid anew since the command before.
+        // Take the rest of the row that holds `next`. Folding may have changed the rows since the previous
+        // command.
         let Some(row) = leaves::row_from(context.batch, given.by, theirs, next)? else {
             tracing::error!(tenant = %given.by, manifest = %theirs, next, "a manifest has a gap");
             return refuse(ErrorCode::Internal, "the shared file has a gap: see the filer's log");

@@ -1,9 +1,9 @@
-//! What tenants share with each other by references.
+//! Sharing between tenants by reference (docs/design/sharing.md).
 //!
-//! A tenant makes a share of something in its tree, and gives its reference to whom it likes. Another tenant imports by that: it gets entries of
-//! its own on the same copies, so that no byte moves, and what the owner does to his files later is no matter of theirs. Only the owner can take
-//! it back: entries remember the share that they came by, and each read of one looks whether that is withdrawn. One row says so, from its commit
-//! on (docs/design/sharing.md).
+//! A tenant shares a file or directory and hands out the share's reference. Another tenant imports with that
+//! reference and gets its own entries on the same copies. No bytes move, and the owner's later changes do not
+//! affect the importer. The owner can still revoke the share: imported entries record their share, and each
+//! read checks whether it is revoked. Revocation writes one row and takes effect with its commit.
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::ErrorCode;
@@ -27,84 +27,81 @@ use crate::schema::values::{Answer, Mark, Row, TenantNameRow, TokenRow};
 mod import;
 pub mod query;
 
-/// From this version of what commands do on there are shares.
+/// First state-machine version with shares.
 pub const SINCE: u8 = 2;
-/// From this version on they are bounded by their bytes, too.
+/// First version that also limits the total bytes of a tenant's shares.
 const BYTES_SINCE: u8 = 3;
 
-/// A change of what is shared, or an import.
+/// A command that concerns shares, imports or links.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharing {
-    /// What.
     pub change: SharingChange,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
 /// See [`Sharing`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SharingChange {
-    /// Lets other tenants import something.
+    /// Creates a share.
     Create(CreateShare),
-    /// Ends a share. What was imported by it can't be read any more, unless it was made to stay.
+    /// Revokes a share. Its imported files become unreadable, unless it was created with `keep`.
     Revoke(ShareId),
-    /// Imports what another tenant shares.
+    /// Starts an import from another tenant's share.
     Import(ImportShared),
-    /// Brings more of an import.
+    /// Continues an import.
     GoOn {
-        /// Which.
         import: ImportId,
-        /// At most so many files, directories and chunks.
+        /// Maximum number of files, directories and chunks in this step.
         at_once: u32,
     },
-    /// Makes a link into the tree of another tenant. See [`links::SINCE`].
+    /// Creates a link into another tenant's tree. See [`links::SINCE`].
     Link(CreateLink),
 }
 
-/// Lets other tenants import something.
+/// Creates a share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateShare {
-    /// Its id. Random.
+    /// A random id.
     pub share: ShareId,
-    /// What is shared.
+    /// The file or directory to share.
     pub path: String,
     /// SHA-256 of the reference.
     pub reference: Hidden,
-    /// From then on nobody imports it, in ms.
+    /// No imports are accepted from this time on, in ms.
     pub expires_ms: Option<u64>,
-    /// Names or ids of tenants; none: whoever has the reference.
+    /// Names or ids of the tenants that may import. If empty, any holder of the reference may.
     pub allowed: Vec<String>,
-    /// How often it may be imported.
+    /// Maximum number of imports.
     pub max_imports: Option<u64>,
-    /// What a slow hash makes of its password.
+    /// The slow hash of the password.
     pub password: Option<Hidden>,
-    /// Whether what was imported stays when it is revoked.
+    /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
 }
 
-/// Imports what another tenant shares.
+/// Starts an import from another tenant's share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportShared {
-    /// Its id. Random; those of what is made follow from it.
+    /// A random id, from which the ids of the new entries are derived.
     pub import: ImportId,
     /// SHA-256 of the reference.
     pub reference: Hidden,
     /// As in [`CreateShare::password`].
     pub password: Option<Hidden>,
-    /// Where it is to stand. A slash at the end changes nothing: whether it is a directory the share knows.
+    /// The target path. A trailing slash is ignored, since the share determines whether it is a directory.
     pub target: String,
-    /// At most so many files, directories and chunks come with this command; more by others.
+    /// Maximum number of files, directories and chunks in this command. Further commands import the rest.
     pub at_once: u32,
 }
 
 impl SharingChange {
-    /// From which version of what commands do on there is this.
+    /// The minimum state-machine version for this change.
     pub fn since(&self) -> u8 {
         if matches!(self, Self::Link(_)) { links::SINCE } else { SINCE }
     }
 }
 
-/// Changes what is shared, or imports.
+/// Applies a share, import or link command.
 pub(super) fn change(
     context: &mut Context<'_, '_>,
     (token, who): (TokenHash, &TokenRow),
@@ -176,7 +173,7 @@ fn create(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &CreateShare) -
     Ok(SharingAnswer::Made(wanted.share))
 }
 
-/// Whether a tenant shares as much as it may.
+/// Whether a tenant has reached its limit on shares.
 fn has_many(context: &Context<'_, '_>, tenant: TenantId) -> Result<bool, RowsError> {
     let bytes_max = if context.version < BYTES_SINCE { usize::MAX } else { SHARES_BYTES_MAX };
     let (mut count, mut bytes) = (0, 0);
@@ -189,7 +186,7 @@ fn has_many(context: &Context<'_, '_>, tenant: TenantId) -> Result<bool, RowsErr
     Ok(is_over(count, bytes))
 }
 
-/// The tenant of a name, or of an id in its place.
+/// Resolves a recipient's name or id.
 fn named(rows: &dyn Rows, name: &str) -> Applied<Allowed> {
     if name.is_empty() || name.len() > SEGMENT_BYTES_MAX {
         return refuse(ErrorCode::InvalidArgument, format!("no tenant has the name {name:?}"));
@@ -209,14 +206,14 @@ fn revoke(context: &mut Context<'_, '_>, who: &TokenRow, share: ShareId) -> Appl
     context.batch.remove(key);
     context.batch.remove(shares::reference(&row.reference));
     if !row.keep && row.imports > 0 {
-        // For good: nobody counts the entries that came by it.
+        // The marker is kept forever, because the imported entries are not counted.
         context.batch.put(shares::withdrawn(share), &Mark);
     }
     tell(context, who, Deed::RevokeShare, (share, &row))?;
     Ok(SharingAnswer::Revoked)
 }
 
-/// Has the audit log tell what the owner does with a share.
+/// Records the owner's action on a share in the audit log.
 fn tell(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -232,15 +229,16 @@ fn tell(
     audit::record_some(context, told, AUDIT_SHARES_KEPT_MAX)
 }
 
-/// Whether what came by a share was taken back.
+/// Whether a share was revoked, making its imported files unreadable.
 pub(super) fn is_withdrawn(rows: &dyn Rows, share: ShareId) -> Result<bool, RowsError> {
     Ok(rows.get(&shares::withdrawn(share))?.is_some())
 }
 
-/// Lets pass what no share gave, or one that holds. Guests of the tree don't read what can be taken back: whom a share lets in its owner says.
+/// Checks that a file is either not imported or comes from an unrevoked share. Other tenants (`is_guest`) may
+/// not read revocable files, because only the share's owner chooses its recipients.
 ///
 /// # Errors
-/// `share_withdrawn`; `forbidden` to guests.
+/// `share_withdrawn`; `forbidden` for other tenants.
 pub(super) fn may_be_read(rows: &dyn Rows, came_by: Option<ShareId>, is_guest: bool) -> Applied<()> {
     match came_by {
         Some(_) if is_guest => refuse(
@@ -255,7 +253,7 @@ pub(super) fn may_be_read(rows: &dyn Rows, came_by: Option<ShareId>, is_guest: b
     }
 }
 
-/// Forgets some of what a deleted tenant shared and imported. What others have from it stays theirs.
+/// Removes up to `max` of a deleted tenant's shares and imports. Importers keep their files.
 pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
     let mut gone = Vec::new();
     context.batch.walk(&shares::shares(tenant), Order::Forward, &mut |key, value| {

@@ -1,4 +1,4 @@
-//! What a tenant shares, for itself.
+//! Lists a tenant's own shares.
 
 use hay_common::ids::ShareId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -11,10 +11,11 @@ use crate::schema::keys::Family;
 use crate::schema::shares::{self, ShareRow};
 use crate::schema::values::Row;
 
-/// A page of the shares of a caller's tenant after the one of id `after`, in the order of their ids; and whether there are more.
+/// Returns a page of the caller's tenant's shares after the id `after`, in id order, and whether there are
+/// more.
 ///
 /// # Errors
-/// `unauthenticated`; `forbidden` to keys that may only read; `not_found` to guests.
+/// `unauthenticated`; `forbidden` for read-only keys and ordinary users; `not_found` for other tenants.
 pub fn list(
     rows: &dyn Rows,
     caller: Caller,

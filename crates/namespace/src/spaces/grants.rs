@@ -1,4 +1,4 @@
-//! What is granted inside of a shared namespace.
+//! Restrictions on grants inside a shared namespace.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -9,11 +9,12 @@ use crate::limits::DELETE_BATCH_MAX;
 use crate::permissions::{Grantee, held_in};
 use crate::rows::{Order, Rows, keys_of};
 
-/// Whether something may be granted, or revoked, at a path of a tree. In a space there are members alone, and on its root only what says that they are:
-/// so whoever is a member no longer has nothing there.
+/// Checks that a permission may be granted or revoked at a path. In a shared namespace, only members can
+/// receive grants, and the root holds only the membership tuples. A former member therefore has no access
+/// left.
 ///
 /// # Errors
-/// `invalid_argument` in a space, where it is not so; `too_large`.
+/// `invalid_argument` if the change breaks these rules; `too_large`.
 pub(crate) fn may_grant(
     rows: &dyn Rows,
     (tree, path): (TenantId, &str),
@@ -35,7 +36,7 @@ pub(crate) fn may_grant(
                     tenant's own tree, on the path of the namespace";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    // All of it goes in the commit in which the tenant leaves.
+    // All of a member's grants are removed in the commit in which it leaves.
     if keys_of(rows, &held_in(tree, holder), Order::Forward, DELETE_BATCH_MAX)?.len() >= DELETE_BATCH_MAX {
         let text =
             format!("{DELETE_BATCH_MAX} permissions name that tenant in the shared namespace: revoke some");

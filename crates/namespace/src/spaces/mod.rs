@@ -1,7 +1,9 @@
-//! Shared namespaces: trees that several tenants use together (docs/design/sharing.md). In the code one is a *space*, for all around it is a namespace.
+//! Shared namespaces: trees that several tenants use together (docs/design/sharing.md). The code calls one a
+//! *space*, to avoid confusion with this crate's name.
 //!
-//! A space is a partition like a tenant's, without keys of its own. Whoever comes there is a guest: a tuple on its root says what his tenant may do. Each
-//! member has a mount in its own tree, so that a tenant is a member only by its own will, or by an administrator's.
+//! A space is a partition like a tenant's, without keys of its own. All members are restricted callers there,
+//! and a tuple on the root defines each tenant's access. Each member has a mount in its own tree, so a tenant
+//! becomes a member only by joining or by an administrator's action.
 
 use std::collections::BTreeSet;
 
@@ -32,81 +34,78 @@ pub(super) use grants::may_grant;
 pub use mount::mounted;
 pub(super) use mount::stays;
 
-/// From this version of what commands do on there are shared namespaces.
+/// First state-machine version with shared namespaces.
 pub const SINCE: u8 = 4;
 
-/// Makes a shared namespace, or changes one.
+/// Creates or changes a shared namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSpace {
-    /// Its name.
     pub name: String,
-    /// What is done.
     pub deed: SpaceDeed,
 }
 
-/// See [`ChangeSpace`].
+/// The operation of a [`ChangeSpace`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpaceDeed {
-    /// Makes it.
+    /// Creates the namespace.
     Create(NewSpace),
-    /// Ends it: nobody finds it any more, and its name is free. What is in it is removed in the background.
+    /// Deletes the namespace and frees its name. Its contents are removed in the background.
     Delete,
-    /// Has a tenant be a member, or asks whether it wants to be one. Or says that a member may something else.
+    /// Adds or invites a tenant, or changes a member's relation.
     Admit {
-        /// Whom.
         member: NewMember,
-        /// The ids of what is made follow from it. Random.
+        /// A random seed for the ids of new entries.
         seed: u128,
     },
-    /// Has a tenant be a member no longer.
+    /// Removes a member or withdraws an invitation.
     Dismiss {
-        /// Its name or id.
+        /// The tenant's name or id.
         member: String,
     },
-    /// The caller's tenant accepts.
+    /// The caller's tenant accepts an invitation.
     Join {
         /// As in `Admit`.
         seed: u128,
     },
-    /// The caller's tenant declines, or leaves.
+    /// The caller's tenant declines an invitation, or leaves.
     Leave,
 }
 
 /// A new shared namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSpace {
-    /// Its id. Random.
+    /// A random id.
     pub id: TenantId,
-    /// The id of its root.
+    /// The id of the root directory.
     pub root: EntryId,
-    /// The name or id of the tenant that owns it; `None`: the caller's.
+    /// The name or id of the owning tenant. `None` means the caller's.
     pub owner: Option<String>,
-    /// The others.
+    /// The members besides the owner.
     pub members: Vec<NewMember>,
-    /// What members may do of whom nothing else is said.
+    /// The relation of members that are added without one.
     pub default: Relation,
     /// As in [`SpaceDeed::Admit`].
     pub seed: u128,
-    /// Taken where its contents are to be encrypted, and there is no secret for that yet.
+    /// A new secret, used if the namespace is to be encrypted and none exists yet.
     pub key: Option<WrappedKey>,
 }
 
-/// Who is to be a member.
+/// A tenant to add or invite.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMember {
     /// The name or id of a tenant.
     pub tenant: String,
-    /// What it may do; `None`: what is said for all.
+    /// `None` selects the namespace's default relation.
     pub relation: Option<Relation>,
 }
 
 impl SpaceDeed {
-    /// Whether it makes the store grow.
+    /// Whether the operation increases the space used.
     pub fn grows(&self) -> bool {
         matches!(self, Self::Create(_) | Self::Admit { .. } | Self::Join { .. })
     }
 
-    /// Whether `answer` is one that it gives.
+    /// Whether `answer` is a possible reply to this operation.
     pub fn could_answer(&self, answer: &Answer) -> bool {
         match self {
             Self::Create(_) | Self::Delete => matches!(answer, Answer::Tenant { .. }),
@@ -115,18 +114,18 @@ impl SpaceDeed {
     }
 }
 
-/// A space that is there.
+/// An existing shared namespace.
 struct Space<'n> {
     name: &'n str,
     row: SpaceRow,
 }
 
-/// Whether the tree of a tenant is that of a shared namespace.
+/// Whether a tenant id belongs to a shared namespace.
 pub(super) fn is_space(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
     Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.is_space()))
 }
 
-/// What is known of a tenant as a member.
+/// Returns a tenant's membership or invitation.
 fn member_of(rows: &dyn Rows, space: TenantId, tenant: TenantId) -> Result<Option<MemberRow>, RowsError> {
     read(rows, &member(space, tenant))
 }
@@ -137,14 +136,14 @@ pub(super) fn is_owner(rows: &dyn Rows, space: TenantId, tenant: TenantId) -> Re
     Ok(row.is_some_and(|row| row.has_joined && row.relation == Relation::OWNER))
 }
 
-/// The space of a name, for administrators and those who belong to it or are asked to.
+/// Looks up a namespace by name. Only administrators, members and invitees can see it.
 fn known(rows: &dyn Rows, who: &TokenRow, name: &str) -> Result<Option<SpaceRow>, RowsError> {
     let Some(row) = read::<SpaceRow>(rows, &space(name))? else { return Ok(None) };
     let is_known = who.administrator || member_of(rows, row.id, who.tenant)?.is_some();
     Ok(is_known.then_some(row))
 }
 
-/// The same, where there has to be one.
+/// Like `known`, but fails with `not_found`.
 fn find<'n>(rows: &dyn Rows, who: &TokenRow, name: &'n str) -> Applied<Space<'n>> {
     match known(rows, who, name)? {
         Some(row) => Ok(Space { name, row }),
@@ -152,13 +151,14 @@ fn find<'n>(rows: &dyn Rows, who: &TokenRow, name: &'n str) -> Applied<Space<'n>
     }
 }
 
-/// Makes or changes a space. That `who` acts for his tenant, and may write, was found out before.
+/// Creates or changes a namespace. `who` is already known to act for its tenant and to have write access.
 pub(super) fn change(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &ChangeSpace) -> Applied<Answer> {
     let name = wanted.name.as_str();
     if let SpaceDeed::Create(new) = &wanted.deed {
         return create(context, who, name, new);
     }
-    // Whoever is asked anew declines by this as well. An administrator, who knows all of them, need not belong to it.
+    // Leaving also declines a new invitation. An administrator sees all namespaces, so test for actual
+    // membership.
     let as_member = TokenRow { administrator: false, ..*who };
     if wanted.deed == SpaceDeed::Leave
         && mount::remove_closed(context, who, name)?
@@ -178,7 +178,7 @@ pub(super) fn change(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Cha
         SpaceDeed::Create(_) => {}
         SpaceDeed::Admit { member, seed } => {
             let (tenant, relation) = named(context.batch, member, space.row.default)?;
-            // An administrator says it for everybody.
+            // An administrator adds the tenant directly, without an invitation.
             admit(context, who, &space, (tenant, relation, who.administrator), *seed)?;
         }
         SpaceDeed::Join { seed } => {
@@ -196,7 +196,7 @@ pub(super) fn change(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Cha
     Ok(Answer::Done)
 }
 
-/// The tenant that is to be a member, and what it may do.
+/// Resolves a new member to its tenant id and relation.
 fn named(rows: &dyn Rows, wanted: &NewMember, default: Relation) -> Applied<(TenantId, Relation)> {
     let relation = wanted.relation.unwrap_or(default);
     if ![Relation::OWNER, Relation::EDITOR, Relation::VIEWER].contains(&relation) {
@@ -214,7 +214,7 @@ fn create(context: &mut Context<'_, '_>, who: &TokenRow, name: &str, new: &NewSp
         let text = "members may be `viewer` or `editor` unless something else is said of them";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    // Before each is looked at: all others wait for this command.
+    // Check this before looking up each member, because all other commands wait.
     if new.members.len() > SPACE_MEMBERS_MAX {
         let text = format!("a shared namespace has at most {SPACE_MEMBERS_MAX} members");
         return refuse(ErrorCode::TooLarge, text);
@@ -234,7 +234,7 @@ fn create(context: &mut Context<'_, '_>, who: &TokenRow, name: &str, new: &NewSp
     if owner != who.tenant && !who.administrator {
         return refuse(ErrorCode::Forbidden, "only administrators make shared namespaces for other tenants");
     }
-    // Else whoever may store little would store as much as he likes in namespaces of his own.
+    // Otherwise a tenant could bypass its quota by creating namespaces.
     if !who.administrator && quota::usage(context.batch, owner)?.quota.is_hard() {
         let text = "your tenant may store a limited amount, and a shared namespace would count for none of it: an administrator makes one for you, and says \
                     what it may hold";
@@ -249,7 +249,7 @@ fn create(context: &mut Context<'_, '_>, who: &TokenRow, name: &str, new: &NewSp
     for (nth, member) in new.members.iter().enumerate() {
         let (tenant, relation) = named(context.batch, member, new.default)?;
         if tenant != owner {
-            // Each takes two ids.
+            // Each member's mount uses two ids.
             let seed = new.seed.wrapping_add(2 * (nth as u128 + 1));
             admit(context, who, &space, (tenant, relation, who.administrator), seed)?;
         }
@@ -257,7 +257,7 @@ fn create(context: &mut Context<'_, '_>, who: &TokenRow, name: &str, new: &NewSp
     Ok(Answer::Tenant { id: new.id })
 }
 
-/// Has contents of a new space be kept as those of its owner's whole tree.
+/// Gives a new namespace the encryption policy of its owner's root directory.
 fn encrypt_as(context: &mut Context<'_, '_>, who: &TokenRow, owner: TenantId, new: &NewSpace) -> Applied<()> {
     let said = encryption::wanted(context.batch, owner, Some(""))?;
     if said == Encryption::None {
@@ -268,7 +268,7 @@ fn encrypt_as(context: &mut Context<'_, '_>, who: &TokenRow, owner: TenantId, ne
     encryption::set(context, who, &wanted).map(drop)
 }
 
-/// Has a tenant be a member with one relation to the root, or asks it where `joins` is not said.
+/// Makes a tenant a member with one relation to the root. Without `joins`, a non-member is only invited.
 fn admit(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -316,12 +316,12 @@ fn admit(
     }
 }
 
-/// Whether a range has as many rows as it may.
+/// Whether a range has at least `max` rows.
 fn is_full(rows: &dyn Rows, range: &std::ops::Range<keys::Key>, max: usize) -> Result<bool, RowsError> {
     Ok(keys_of(rows, range, Order::Forward, max)?.len() >= max)
 }
 
-/// Whether a tenant is asked into as many namespaces of another as it may be.
+/// Whether `tenant` has reached the limit on open invitations to namespaces that `by` owns.
 fn asks_much(rows: &dyn Rows, by: TenantId, tenant: TenantId) -> Result<bool, RowsError> {
     let ids = |of, has_joined| -> Result<BTreeSet<TenantId>, RowsError> {
         let keys = keys_of(rows, &memberships(of, has_joined), Order::Forward, SPACES_PER_TENANT_MAX)?;
@@ -338,7 +338,7 @@ fn asks_much(rows: &dyn Rows, by: TenantId, tenant: TenantId) -> Result<bool, Ro
     Ok(count >= SPACE_INVITATIONS_FROM_ONE_MAX)
 }
 
-/// Whether a tenant is the only one that can still say who the members are.
+/// Whether a tenant is the namespace's only remaining owner.
 fn is_last_owner(rows: &dyn Rows, space: TenantId, tenant: TenantId) -> Result<bool, RowsError> {
     if !is_owner(rows, space, tenant)? {
         return Ok(false);
@@ -353,7 +353,7 @@ fn nobody_left<T>() -> Applied<T> {
     refuse(ErrorCode::PreconditionFailed, text)
 }
 
-/// The members of a space and those who are asked. Tenants that are deleted are none any more, though their rows go a little later.
+/// Returns a namespace's members and invitees. Skips deleted tenants, whose rows are removed later.
 fn members_of(rows: &dyn Rows, space: TenantId) -> Result<Vec<(TenantId, MemberRow)>, RowsError> {
     let mut all = Vec::new();
     rows.walk(&members(space), Order::Forward, &mut |key, value| {
@@ -370,7 +370,7 @@ fn members_of(rows: &dyn Rows, space: TenantId) -> Result<Vec<(TenantId, MemberR
     Ok(there)
 }
 
-/// Takes a tenant out, or takes back that it was asked.
+/// Removes a member or withdraws an invitation.
 fn dismiss(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -392,7 +392,7 @@ fn dismiss(
     forget(context, who, space, (tenant, row))
 }
 
-/// Removes all that says of a tenant that it is a member, or asked to be.
+/// Removes the rows of a membership or invitation, and a member's grants. Closes its mount.
 fn forget(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -409,7 +409,7 @@ fn forget(
     Ok(())
 }
 
-/// Ends a space. Its tree goes as a deleted tenant's does: see [`super::tenants::clear`].
+/// Deletes a namespace. Its tree is removed like a deleted tenant's: see [`super::tenants::clear`].
 fn end(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Space<'_>) -> Applied<Answer> {
     let id = wanted.row.id;
     for one in members_of(context.batch, id)? {
@@ -429,7 +429,7 @@ fn end(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Space<'_>) -> App
     Ok(Answer::Tenant { id })
 }
 
-/// Forgets what says to which spaces a deleted tenant belonged, and who belonged to a deleted space. Says how many rows.
+/// Removes up to `max` membership rows of a deleted tenant or namespace. Returns the number removed.
 pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
     let mut gone = Vec::new();
     for has_joined in [false, true] {
@@ -440,7 +440,7 @@ pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize)
             gone.push(key);
         }
     }
-    // Only of tenants that were deleted before the space was.
+    // Only the rows of members that were deleted before the namespace remain.
     gone.extend(keys_of(context.batch, &members(tenant), Order::Forward, max - gone.len())?);
     let done = gone.len();
     gone.into_iter().for_each(|key| context.batch.remove(key));

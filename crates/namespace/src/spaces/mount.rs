@@ -1,7 +1,8 @@
-//! Where shared namespaces stand in the trees of their members: entries at `shared/NAME`, which come with the membership.
+//! Mounts of shared namespaces: the entry at `shared/NAME` that each member gets in its own tree.
 //!
-//! A tenant that leaves has none any more. From one that is put out it is not taken: else what its people store there would succeed, in its own tree. It is
-//! closed then, which makes it a link that leads nowhere, and it is read, stored through and removed as one.
+//! A tenant that leaves loses its mount. An expelled tenant keeps it, because its users' writes to that path
+//! would otherwise silently land in its own tree. The mount is then *closed*: reads, writes and deletes treat
+//! it as a dead link.
 
 use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
@@ -24,7 +25,7 @@ use crate::schema::spaces::{MOUNTS, memberships, mount_path};
 use crate::schema::values::{Attribute, Content, EntryRow, TenantRow, TokenRow, TreeChange};
 use crate::{audit, put, quota};
 
-/// Mounts a space in the tree of a member.
+/// Mounts a shared namespace in a member's tree.
 pub(super) fn make(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -35,7 +36,7 @@ pub(super) fn make(
     let lens = Lens::of(context.batch, tenant)?;
     context.batch.look_through(lens);
     match stand(context, who, space, tenant, seed) {
-        // Whose tree is in the way is said where it is not the caller's own.
+        // Name the tenant if the conflict is not in the caller's own tree.
         Err(Refusal::Failure(Failure { code, message })) if tenant != who.tenant => {
             let name = name_of(context.batch, tenant)?;
             refuse(code, format!("the tree of tenant {name:?} has no place for it: {message}"))
@@ -53,7 +54,7 @@ fn stand(
 ) -> Applied<()> {
     let target = mount_path(space.name);
     if let Some(closed) = mount_at(context.batch, tenant, &target)? {
-        // That of another namespace, which had the name before, makes room.
+        // Reuse a closed mount of this namespace. Replace one of an earlier namespace with the same name.
         if closed.leads_to().is_some_and(|to| to.tenant == space.row.id) {
             return note(context, who, space, (tenant, Deed::JoinNamespace), closed.id);
         }
@@ -95,7 +96,7 @@ fn take_away(
     remove_all(context, tenant, vec![(key, mount)])
 }
 
-/// Closes the mount of a tenant that is no member any more. One that says so itself is rid of it.
+/// Closes a former member's mount, or removes it if that tenant is the caller.
 pub(super) fn close(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -113,7 +114,7 @@ pub(super) fn close(
     note(context, who, space, (tenant, Deed::LeaveNamespace), id)
 }
 
-/// Removes the closed mount of the caller's tenant. Says whether there was one.
+/// Removes a closed mount from the caller's tree. Returns whether there was one.
 pub(super) fn remove_closed(context: &mut Context<'_, '_>, who: &TokenRow, name: &str) -> Applied<bool> {
     let (tenant, path) = (who.tenant, mount_path(name));
     let lens = Lens::of(context.batch, tenant)?;
@@ -127,15 +128,15 @@ pub(super) fn remove_closed(context: &mut Context<'_, '_>, who: &TokenRow, name:
     }
 }
 
-/// Whether something is the mount of a namespace to which the tenant belongs.
+/// Whether an entry is the active mount of a namespace that the tenant belongs to.
 fn is_open(rows: &dyn Rows, (tenant, path): (TenantId, &str), there: &EntryRow) -> Result<bool, RowsError> {
     let Some(to) = there.leads_to().filter(|_| there.is_mount()) else { return Ok(false) };
-    // A closed one may have been renamed before the tenant joined again.
+    // A closed mount may have been renamed before the tenant joined again.
     let stands_here = read::<TenantRow>(rows, &keys::tenant(to.tenant))?.is_some_and(|row| row.name == path);
     Ok(stands_here && member_of(rows, to.tenant, tenant)?.is_some_and(|row| row.has_joined))
 }
 
-/// Has the log of the tenant whose tree it is tell it.
+/// Records the change in the audit log of the tenant that has the mount.
 fn note(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -148,7 +149,8 @@ fn note(
     Ok(audit::record_some(context, told, AUDIT_SHARES_KEPT_MAX)?)
 }
 
-/// Whether something may be removed, renamed or replaced: neither an open mount nor the directory around one may.
+/// Checks that an entry may be removed, renamed or replaced. An active mount and its parent directory may
+/// not.
 ///
 /// # Errors
 /// `invalid_path`, `directory_not_empty`.
@@ -164,16 +166,17 @@ pub(crate) fn stays(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>, ther
     Ok(())
 }
 
-/// Where a path leads that a mount is in: the space, and the path there. `None`: no mount is in it that is open.
+/// Resolves a path through an active mount to the namespace's id and the path within it. Returns `None` if
+/// the path contains no active mount.
 ///
 /// # Errors
-/// `not_found` where the caller may not see what is there.
+/// `not_found` if the caller may not read the target.
 pub fn mounted(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<Option<(TenantId, String)>> {
     let visitor = visit(rows, caller)?;
     let tenant = visitor.who.tenant;
     let Some(below) = path.strip_prefix(MOUNTS).filter(|below| !below.is_empty()) else { return Ok(None) };
     let (name, rest) = below.split_once('/').unwrap_or((below, ""));
-    // Whoever comes from another tenant has his own mount, if he may go there.
+    // A caller from another tenant must use its own mount, if it has one.
     if visitor.is_stranger() {
         return Ok(None);
     }

@@ -1,4 +1,4 @@
-//! Which shared namespaces there are, for those who belong to them.
+//! Lists shared namespaces for their members, invitees and administrators.
 
 use hay_common::ids::TenantId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -13,41 +13,39 @@ use crate::schema::keys::{self, Family};
 use crate::schema::spaces::{MOUNTS, last_id, memberships, space, space_name};
 use crate::schema::values::{Row, TenantRow, TokenRow, UsageRow};
 
-/// A shared namespace.
+/// A shared namespace as shown in listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpaceInfo {
-    /// Its name.
     pub name: String,
-    /// What it is.
     pub row: SpaceRow,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// What it uses.
     pub usage: UsageRow,
-    /// What the caller's tenant is there.
+    /// The membership or invitation of the caller's tenant.
     pub own: Option<MemberRow>,
-    /// Members and those who are asked, with the names of the tenants. Only where one namespace is asked for.
+    /// Members and invitees by tenant name. Filled only when a single namespace is requested.
     pub members: Vec<(String, MemberRow)>,
 }
 
-/// Which shared namespaces are asked for.
+/// Selects the shared namespaces to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichSpaces {
-    /// The one of this name.
+    /// The namespace with this name.
     Named(String),
-    /// A page of all, in the order of their names, after this one.
+    /// A page of all namespaces, ordered by name.
     All {
-        /// Empty: from the first on.
+        /// Cursor: start after this name. Empty for the first page.
         after: String,
-        /// At most so many.
+        /// Maximum number of results.
         limit: usize,
     },
 }
 
-/// Shared namespaces, and whether there are more: to administrators all, to others those to which their tenant belongs, or into which it is asked.
+/// Returns shared namespaces, and whether there are more. Administrators see all. Others see those of which
+/// their tenant is a member or invitee.
 ///
 /// # Errors
-/// `forbidden` to users who do not manage their tenant; `not_found` where there is none of the name.
+/// `forbidden` for users who do not manage their tenant; `not_found` if the named namespace is not visible.
 pub fn spaces(rows: &dyn Rows, caller: Caller, which: &WhichSpaces) -> Applied<(Vec<SpaceInfo>, bool)> {
     let who = enter(rows, caller)?;
     let (after, limit) = match which {
@@ -71,7 +69,7 @@ pub fn spaces(rows: &dyn Rows, caller: Caller, which: &WhichSpaces) -> Applied<(
 
 type Named = (String, SpaceRow);
 
-/// At most `max` spaces of the cluster behind a name.
+/// Returns up to `max` of the cluster's namespaces whose names sort after `after`.
 fn all(rows: &dyn Rows, after: &str, max: usize) -> Result<Vec<Named>, RowsError> {
     let (mut found, mut range) = (Vec::new(), keys::all(Family::Space));
     range.start = space(after);
@@ -85,7 +83,7 @@ fn all(rows: &dyn Rows, after: &str, max: usize) -> Result<Vec<Named>, RowsError
     Ok(found)
 }
 
-/// Those of one tenant behind a name, which are few.
+/// Returns all of one tenant's namespaces whose names sort after `after`. Their number is bounded.
 fn own(rows: &dyn Rows, tenant: TenantId, after: &str) -> Result<Vec<Named>, RowsError> {
     let mut found = Vec::new();
     for has_joined in [false, true] {

@@ -1,4 +1,4 @@
-//! What administrators change, as it stands in the log.
+//! Administrative commands, as they are stored in the log.
 
 use hay_common::charging::Charging;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
@@ -13,112 +13,91 @@ use crate::people::{PeopleChange, SINCE as PEOPLE_SINCE};
 use crate::schema::values::{Access, Answer, Quota};
 use crate::spaces::{ChangeSpace, SINCE as SPACES_SINCE};
 
-/// Changes who there is. Only administrators may, and managers of a tenant what concerns its users.
+/// An administrative command. Requires an administrator, or a tenant's manager for changes to its users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administer {
-    /// What is changed.
     pub change: Change,
-    /// Once only.
     pub idempotency: Option<Idempotency>,
 }
 
-/// A change of who there is.
+/// An administrative change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Makes a tenant with an empty tree.
+    /// Creates a tenant with an empty tree.
     CreateTenant {
-        /// Its name.
         name: String,
-        /// Its id.
         tenant: TenantId,
-        /// The id of its root.
+        /// The id of the root directory.
         root: EntryId,
     },
-    /// Ends a tenant: from this command on no token of it is known, and its name is free. What it had is removed in the
-    /// background.
+    /// Deletes a tenant. Its tokens become invalid and its name free with this command. Its data is removed
+    /// in the background.
     DeleteTenant {
-        /// Which. By its id: the name may be another's by now.
+        /// Given by id, because another tenant may have taken the name before a retry.
         tenant: TenantId,
     },
-    /// Makes a bearer token known.
+    /// Registers a bearer token as a named key.
     CreateKey {
-        /// Of which tenant.
         tenant: TenantId,
-        /// What people call it.
         name: String,
-        /// The id of the principal behind it.
+        /// The id of the key's principal.
         principal: PrincipalId,
-        /// The token.
         token: TokenHash,
-        /// What it may do.
         access: Access,
     },
-    /// Forgets a bearer token.
+    /// Revokes a key.
     RevokeKey {
-        /// Of which tenant.
         tenant: TenantId,
-        /// Its name.
         name: String,
     },
-    /// Says what a tenant may use.
+    /// Sets a tenant's quota.
     SetQuota {
-        /// Which.
         tenant: TenantId,
-        /// How much.
         quota: Quota,
     },
-    /// Changes who the users of a tenant are, and their groups.
+    /// Changes a tenant's users or groups.
     People {
-        /// Of which.
         tenant: TenantId,
-        /// What is changed.
         change: PeopleChange,
     },
-    /// Makes a key of a tenant or of a user. It takes the place of [`Change::CreateKey`].
+    /// Creates a key for a tenant or a user. Supersedes [`Change::CreateKey`].
     MakeKey(NewKey),
-    /// Gives a key another secret.
+    /// Replaces a key's secret.
     RotateKey {
-        /// Of which tenant.
         tenant: TenantId,
-        /// Its name.
         name: String,
-        /// The secret.
         secret: NewSecret,
-        /// So long the one that it had is still good, in ms.
+        /// How long the previous secret stays valid, in ms.
         overlap_ms: u64,
     },
-    /// Closes a tenant: until it is resumed its keys open nothing, and what it lets others see is hidden from them.
+    /// Suspends a tenant. Until it is resumed, its keys are refused and everything that it shares is hidden.
     SuspendTenant {
-        /// Which.
         tenant: TenantId,
     },
-    /// Opens a suspended tenant again.
+    /// Resumes a suspended tenant.
     ResumeTenant {
-        /// Which.
         tenant: TenantId,
     },
-    /// Gives a tenant another name.
+    /// Renames a tenant.
     RenameTenant {
-        /// Which.
         tenant: TenantId,
-        /// The name, which no other has.
+        /// The new name, which must be unused.
         name: String,
     },
-    /// Makes or changes a shared namespace. Whoever acts for a tenant may make one.
+    /// Creates or changes a shared namespace. Any principal that acts for a tenant may create one.
     Space(ChangeSpace),
-    /// Says how tenants are charged.
+    /// Sets the cluster's charging mode.
     SetCharging {
-        /// How.
         mode: Charging,
     },
-    /// Says how contents are kept that come to a directory.
+    /// Sets a directory's encryption policy.
     Encryption(SetEncryption),
-    /// Says how files are cut that come to a directory.
+    /// Sets a directory's chunking policy.
     Chunking(SetChunking),
 }
 
 impl Change {
-    /// From which version of what commands do on it may be proposed.
+    /// The minimum state-machine version required to propose this change.
     pub fn since(&self) -> u8 {
         match self {
             Self::CreateTenant { .. }
@@ -135,13 +114,13 @@ impl Change {
         }
     }
 
-    /// Whether it makes the store grow.
+    /// Whether the change increases the space used.
     pub fn grows(&self) -> bool {
         match self {
             Self::CreateTenant { .. } | Self::CreateKey { .. } | Self::MakeKey(_) => true,
             Self::People { change, .. } => change.grows(),
             Self::Space(wanted) => wanted.deed.grows(),
-            // Also on a full disk a secret can be replaced that others know.
+            // A leaked secret must be replaceable even on a full disk.
             Self::RotateKey { .. }
             | Self::DeleteTenant { .. }
             | Self::SuspendTenant { .. }
@@ -155,7 +134,7 @@ impl Change {
         }
     }
 
-    /// Whether `answer` is one that it gives.
+    /// Whether `answer` is a possible reply to this change.
     pub fn could_answer(&self, answer: &Answer) -> bool {
         match self {
             Self::CreateTenant { .. }

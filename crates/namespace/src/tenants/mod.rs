@@ -1,7 +1,7 @@
-//! Who there is: tenants, and the keys that open their trees.
+//! Tenants and their keys.
 //!
-//! A tenant ends in one commit: with its tokens gone nobody can ask for anything of it, and its name is free. Its tree
-//! is removed afterwards, a bounded piece at a time, by commands that go on from whatever is left.
+//! Deleting a tenant takes one commit, which removes its tokens and frees its name. Its tree is removed
+//! afterwards in bounded batches, each of which continues from whatever remains.
 
 use hay_common::audit::Stream;
 use hay_common::error::ErrorCode;
@@ -32,13 +32,10 @@ pub use change::{Administer, Change};
 pub use secrets::{NewKey, NewSecret};
 pub(super) use secrets::{change_tokens, forget_key, keys_behind};
 
-/// What stands in front of the names of keys that no administrator made: those of a server's first start.
+/// The name prefix of the administrator keys that a server registers at its first start.
 const FIRST_KEY: &str = "administrator-";
 
-/// Whether a principal administers the cluster.
-///
-/// # Errors
-/// `forbidden` where it does not.
+/// Fails with `forbidden` unless the principal is a cluster administrator.
 pub(super) fn may_administer(who: &TokenRow) -> Applied<()> {
     match who.administrator {
         true => Ok(()),
@@ -46,7 +43,7 @@ pub(super) fn may_administer(who: &TokenRow) -> Applied<()> {
     }
 }
 
-/// Changes who there is.
+/// Authorises, applies and audits an administrative change.
 pub(super) fn administer(
     context: &mut Context<'_, '_>,
     (token, who): (&TokenHash, &TokenRow),
@@ -56,7 +53,7 @@ pub(super) fn administer(
     let (chain, told) = audit::of_change(context, who, &wanted.change)?;
     let answer = change(context, (token, who), &wanted.change)?;
     match chain.stream {
-        // Managers may do this as often as they like.
+        // Managers can make these changes without limit, so the stream is bounded.
         Stream::Permissions => audit::record_some(context, (chain, told), AUDIT_PERMISSIONS_KEPT_MAX)?,
         _ => audit::record(context, (chain, told))?,
     }
@@ -87,7 +84,7 @@ fn change(
             secrets::rotate(context, (*tenant, name), secret, *overlap_ms)
         }
         Change::SetQuota { tenant, quota } => {
-            // A shared namespace has one, too.
+            // Shared namespaces have quotas too.
             if !context.exists(&keys::tenant(*tenant))? {
                 return nobody(*tenant);
             }
@@ -104,10 +101,10 @@ fn change(
     }
 }
 
-/// Refuses what can't be a name.
+/// Validates the name of a tenant, key, user, group or shared namespace.
 pub(super) fn check_name(what: &str, name: &str) -> Applied<()> {
     let odd = name.contains('/') || name.chars().any(char::is_control) || name.trim() != name;
-    // Where a tenant is named, its id may stand.
+    // An id is accepted wherever a name is, so a name must not parse as one.
     let is_id = name.parse::<TenantId>().is_ok();
     if name.is_empty() || name.len() > SEGMENT_BYTES_MAX || odd || is_id || name == "." || name == ".." {
         return refuse(
@@ -121,7 +118,7 @@ pub(super) fn check_name(what: &str, name: &str) -> Applied<()> {
     Ok(())
 }
 
-/// A tenant that has to be there. Shared namespaces are none: they have neither keys nor users.
+/// Returns an existing tenant, or `not_found`. Excludes shared namespaces, which have neither keys nor users.
 pub(super) fn known(rows: &dyn Rows, tenant: TenantId) -> Applied<TenantRow> {
     match read::<TenantRow>(rows, &keys::tenant(tenant))? {
         Some(row) if !row.is_space() => Ok(row),
@@ -133,7 +130,7 @@ fn nobody<T>(tenant: TenantId) -> Applied<T> {
     refuse(ErrorCode::NotFound, format!("there is no tenant {tenant}"))
 }
 
-/// Whether a tenant is there and not suspended: then others may have what it lets them.
+/// Whether a tenant exists and is not suspended, so that its grants and shares apply.
 pub(super) fn is_open(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
     Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.suspended_ms.is_none()))
 }
@@ -156,14 +153,15 @@ pub(super) fn make(context: &mut Context<'_, '_>, name: &str, tenant: TenantId, 
     plant(context, name, tenant, root);
 }
 
-/// Writes those of a new tree.
+/// Writes the rows of a new tree, for a tenant or a shared namespace.
 pub(super) fn plant(context: &mut Context<'_, '_>, name: &str, tenant: TenantId, root: EntryId) {
     context.batch.put(keys::tenant(tenant), &TenantRow::new(name, context.wall_ms));
     context.batch.put(keys::entry(tenant, b""), &EntryRow::directory(root, context.wall_ms));
     context.batch.put(keys::usage(tenant), &UsageRow::default());
 }
 
-/// Gives the token of a server's first start a name, unless it has one: directories from before keys had names lack it.
+/// Creates the named key for a bootstrap token if it has none. Data directories from before keys had names
+/// lack it.
 pub(super) fn name_first_key(
     context: &mut Context<'_, '_>,
     token: TokenHash,
@@ -179,15 +177,13 @@ fn first_key(row: &TokenRow) -> String {
     format!("{FIRST_KEY}{:.8}", row.principal.to_string())
 }
 
-/// Whether the token of a server's first start has its name.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether a bootstrap token has its named key.
 pub fn has_name(rows: &dyn Rows, row: &TokenRow) -> Result<bool, RowsError> {
     Ok(rows.get(&keys::tenant_key(row.tenant, &first_key(row)))?.is_some())
 }
 
-/// A tenant and its keys, with its users' identities, unless one of them is an administrator's: what is done to it would shut those out.
+/// Returns a tenant with its keys and its users' identities. Refuses a tenant that has an administrator's
+/// key, since the operation would lock administrators out.
 fn ordinary(
     context: &Context<'_, '_>,
     asking: &TokenHash,
@@ -196,7 +192,7 @@ fn ordinary(
 ) -> Applied<(TenantRow, Vec<(Key, KeyRow)>)> {
     let tenant_row = known(context.batch, tenant)?;
     let mut all = Vec::new();
-    // Whoever asks administers, and has a key there even if nothing names it.
+    // The caller is an administrator, so its tenant has such a token even if no key row names it.
     let mut administers = authenticate(context.batch, asking)?.tenant == tenant;
     context.batch.walk(&keys::tenant_keys(tenant), Order::Forward, &mut |key, value| {
         let row = KeyRow::decode(value)?;
@@ -222,15 +218,16 @@ fn end(context: &mut Context<'_, '_>, asking: &TokenHash, tenant: TenantId) -> A
     all.into_iter().for_each(|(key, row)| forget_key(context, key, &row));
     context.batch.remove(keys::tenant_name(&name));
     context.batch.remove(keys::tenant(tenant));
-    // Its rows are removed wherever they stand.
+    // Pending renames are abandoned. The entries are removed under their stored keys.
     context.batch.remove(keys::moves(tenant));
     let row = DeletedTenantRow { name, created_ms, deleted_ms: context.wall_ms };
     context.batch.put(keys::deleted_tenant(tenant), &row);
     Ok(Answer::Tenant { id: tenant })
 }
 
-/// Removes some of what a deleted tenant had: entries from the last to the first, then uploads that were under way. What
-/// their references hold is dropped by the drain, and when that is through the tenant's last rows go.
+/// Removes a batch of a deleted tenant's data: entries in reverse order, then uploads in progress, then its
+/// other rows. The drain job drops the manifests' references. The tenant's last rows are removed once that
+/// has finished.
 pub(super) fn clear(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     let Some((key, _)) = first(context.batch, &keys::all(Family::DeletedTenant), Order::Forward)? else {
         return Ok(Reply::Swept { done: 0, more: false });
@@ -285,7 +282,7 @@ fn give_up_uploads(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<us
         {
             unpublished.push((id, expires_ms));
         }
-        // Those that are being drained are in the way until they are.
+        // Draining manifests use up this scan's limit until the drain job has removed them.
         Ok(if seen < DELETE_BATCH_MAX { Walk::On } else { Walk::Stop })
     })?;
     for (id, expires_ms) in &unpublished {

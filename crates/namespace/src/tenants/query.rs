@@ -1,4 +1,4 @@
-//! Who there is, for those who may know it.
+//! Listings of tenants and keys.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, PrincipalId, TenantId};
@@ -17,68 +17,63 @@ use crate::schema::values::{
     Access, DeletedTenantRow, KeyRow, PrincipalRow, Row, TenantNameRow, TenantRow, UsageRow,
 };
 
-/// A key as an administrator sees it.
+/// A key as shown in listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyInfo {
-    /// Its name.
     pub name: String,
-    /// The principal behind it.
     pub principal: PrincipalId,
-    /// Whether it administers the cluster.
+    /// Whether the key is a cluster administrator's.
     pub administrator: bool,
-    /// What it may do.
     pub access: Access,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// The name of the user whose it is; `None`: it is the tenant's own.
+    /// The name of the key's user, or `None` for one of the tenant's own keys.
     pub user: Option<String>,
-    /// The access key id of its secret.
+    /// The access key id of the current secret.
     pub id: Option<KeyId>,
-    /// It opens nothing from this moment on, in ms.
+    /// The key is invalid from this time on, in ms.
     pub ends_ms: Option<u64>,
-    /// Secrets that were replaced, by their access key ids, and until when they are good.
+    /// The access key id and expiry of each replaced secret.
     pub before: Vec<(Option<KeyId>, u64)>,
 }
 
-/// A tenant as an administrator sees it.
+/// A tenant as shown in listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantInfo {
-    /// Its id.
     pub id: TenantId,
-    /// Its name.
     pub name: String,
-    /// When it was made, in ms.
+    /// The creation time, in ms.
     pub created_ms: u64,
-    /// When it was deleted, in ms, where it was.
+    /// The deletion time, in ms.
     pub deleted_ms: Option<u64>,
-    /// Since when it is suspended, in ms.
+    /// When the tenant was suspended, in ms.
     pub suspended_ms: Option<u64>,
-    /// What it uses.
     pub usage: UsageRow,
 }
 
-/// Which tenants are asked for.
+/// Selects the tenants to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhichTenants {
-    /// The caller's own, for whoever acts for it.
+    /// The caller's own tenant. Requires one of its own keys or a manager.
     Own,
-    /// The one of this name, or of the id that stands there instead.
+    /// The tenant with this name or id.
     Named(String),
-    /// A page of all, in the order of their names, after this one.
+    /// A page of all tenants, ordered by name.
     All {
-        /// Empty: from the first on.
+        /// Cursor: start after this name. Empty for the first page.
         after: String,
-        /// At most so many.
+        /// Maximum number of results.
         limit: usize,
     },
-    /// Deleted ones of which something is left, up to a limit.
+    /// Deleted tenants that still have data, up to a limit.
     Deleted,
 }
 
-/// Tenants, and whether there are more.
+/// Returns tenants, and whether there are more.
 ///
 /// # Errors
-/// `forbidden` to all but administrators, save for the caller's own; `not_found` where none has the name.
+/// `forbidden` for other tenants, unless the caller is an administrator; `not_found` if no tenant has the
+/// name.
 pub fn tenants(rows: &dyn Rows, token: &TokenHash, which: &WhichTenants) -> Applied<(Vec<TenantInfo>, bool)> {
     let who = authenticate(rows, token)?;
     if *which == WhichTenants::Own {
@@ -129,18 +124,16 @@ fn deleted(rows: &dyn Rows, key: &[u8], row: DeletedTenantRow) -> Result<TenantI
     Ok(TenantInfo { id, name, created_ms, deleted_ms: Some(deleted_ms), suspended_ms: None, usage })
 }
 
-/// Whether a deleted tenant still has something.
-///
-/// # Errors
-/// When rows can't be read.
+/// Whether any deleted tenant still has data.
 pub fn is_any_deleted(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(first(rows, &keys::all(Family::DeletedTenant), Order::Forward)?.is_some())
 }
 
-/// A page of a tenant's keys, in the order of their names, after the one of name `after`; and whether there are more.
+/// Returns a page of a tenant's keys after the name `after`, in name order, and whether there are more.
 ///
 /// # Errors
-/// `forbidden` to all but administrators and managers of the tenant; `not_found` where there is no such tenant.
+/// `forbidden` unless the caller is an administrator or manages the tenant; `not_found` if the tenant does
+/// not exist.
 pub fn tenant_keys(
     rows: &dyn Rows,
     token: &TokenHash,
@@ -170,7 +163,7 @@ pub fn tenant_keys(
     Ok((found.into_iter().map(info).collect::<Result<_, RowsError>>()?, more))
 }
 
-/// Where a page after the name at the end of `key` begins.
+/// Returns the first key of the page after the name `after`, with which `key` ends.
 fn past(mut key: Key, after: &str) -> Key {
     if !after.is_empty() {
         key.push(0);

@@ -1,7 +1,8 @@
-//! The keys of a tenant, and the secrets behind them (docs/design/access-control.md).
+//! A tenant's keys and their secrets (docs/design/access-control.md).
 //!
-//! A key has one secret, and those that it had before are good for a while after it got another. Each is a bearer token, known by its hash. It is
-//! also kept sealed, for signatures that only whoever has the secret itself can verify: what opens it is in no row.
+//! A key has one current secret, and its previous secrets stay valid for a while after a rotation. Each
+//! secret is a bearer token, identified by its hash. It is also stored encrypted, because verifying a request
+//! signature needs the secret itself. The key that decrypts it is not in the metadata.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, PrincipalId, TenantId};
@@ -23,34 +24,32 @@ use crate::schema::values::{
 /// A new secret of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSecret {
-    /// Its name, which is no secret. Random.
+    /// The access key id: random, but not secret.
     pub id: KeyId,
-    /// SHA-256 of it.
+    /// SHA-256 of the secret.
     pub token: TokenHash,
-    /// The secret itself, as its gateway has sealed it.
+    /// The secret itself, encrypted by the gateway.
     pub sealed: Sealed,
 }
 
 /// A new key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewKey {
-    /// Of which tenant.
     pub tenant: TenantId,
-    /// What people call it. No other of the tenant is called so.
+    /// Unique within the tenant.
     pub name: String,
-    /// The user whose it is; `None`: it is the tenant's own.
+    /// The key's user, or `None` for one of the tenant's own keys.
     pub user: Option<String>,
-    /// The id of the principal behind a key of the tenant's own.
+    /// The principal's id, used only for one of the tenant's own keys.
     pub principal: PrincipalId,
-    /// What it may do, of what its user or its tenant may.
+    /// Limits the access that the key's user or tenant has.
     pub access: Access,
-    /// Its secret.
     pub secret: NewSecret,
-    /// It opens nothing from this moment on, in ms.
+    /// The key is invalid from this time on, in ms.
     pub ends_ms: Option<u64>,
 }
 
-/// Makes a key with a secret that can be rotated.
+/// Creates a key whose secret can be rotated.
 pub(super) fn make(context: &mut Context<'_, '_>, wanted: &NewKey) -> Applied<Answer> {
     let NewKey { tenant, name, user, principal, access, secret, ends_ms } = wanted;
     if ends_ms.is_some_and(|end| end <= context.moment()) {
@@ -70,7 +69,7 @@ pub(super) fn make(context: &mut Context<'_, '_>, wanted: &NewKey) -> Applied<An
     Ok(Answer::Secret { id: secret.id })
 }
 
-/// Makes a token known, under a name that no other key of its tenant has.
+/// Registers a token under a key name that is unique within its tenant.
 pub(super) fn create(
     context: &mut Context<'_, '_>,
     name: &str,
@@ -106,7 +105,7 @@ fn is_new(context: &Context<'_, '_>, token: &TokenHash) -> Applied<()> {
     }
 }
 
-/// Keeps a secret where signatures will look for it.
+/// Stores the encrypted secret under its access key id, for verifying signatures.
 fn keep(context: &mut Context<'_, '_>, secret: &NewSecret) -> Applied<()> {
     let key = access_key(secret.id);
     if context.exists(&key)? {
@@ -128,7 +127,7 @@ pub(super) fn name_key(
     context.batch.put(keys::tenant_key(tenant, name), &key);
 }
 
-/// The keys of one principal, of which a user may have several, and his identities as such.
+/// Returns all keys of one principal, including a user's identities as keys.
 pub(crate) fn keys_behind(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -146,7 +145,8 @@ pub(crate) fn keys_behind(
     Ok(found)
 }
 
-/// Gives a key another secret. What it had before is good for `overlap_ms` more, and not at all where that is 0.
+/// Replaces a key's secret. Previous secrets stay valid for at most `overlap_ms`; 0 invalidates them
+/// immediately.
 pub(super) fn rotate(
     context: &mut Context<'_, '_>,
     (tenant, name): (TenantId, &str),
@@ -197,13 +197,13 @@ fn forget_secret(context: &mut Context<'_, '_>, token: &TokenHash, id: Option<Ke
     }
 }
 
-/// Removes a key: from now on none of its secrets opens anything.
+/// Removes a key and invalidates all its secrets.
 pub(crate) fn forget_key(context: &mut Context<'_, '_>, key: Key, row: &KeyRow) {
     row.secrets().for_each(|(token, id)| forget_secret(context, token, id));
     context.batch.remove(key);
 }
 
-/// Changes what stands in the rows of all secrets of a key.
+/// Updates the token rows of all of a key's secrets.
 pub(crate) fn change_tokens(
     context: &mut Context<'_, '_>,
     row: &KeyRow,

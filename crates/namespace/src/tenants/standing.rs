@@ -1,4 +1,4 @@
-//! Whether the keys of a tenant open anything, and what it is called.
+//! Suspending, resuming and renaming tenants.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -9,7 +9,8 @@ use crate::command::TokenHash;
 use crate::schema::keys;
 use crate::schema::values::{Answer, TenantNameRow, TenantRow, TokenRow};
 
-/// Suspends a tenant, or resumes it. It stands in the row of each token: no request has to look for it.
+/// Suspends or resumes a tenant. The state is copied into each token row, which saves a lookup on every
+/// request.
 pub(super) fn suspend(
     context: &mut Context<'_, '_>,
     asking: &TokenHash,
@@ -17,7 +18,7 @@ pub(super) fn suspend(
     is_suspended: bool,
 ) -> Applied<Answer> {
     let (row, all) = ordinary(context, asking, tenant, "suspended")?;
-    // Said once more it stays as long as it is.
+    // Repeating the command keeps the original suspension time.
     if row.suspended_ms.is_some() != is_suspended {
         for (_, key) in &all {
             change_tokens(context, key, |row| TokenRow { is_suspended, ..row })?;
@@ -28,7 +29,7 @@ pub(super) fn suspend(
     Ok(Answer::Tenant { id: tenant })
 }
 
-/// Gives a tenant another name. All else knows it by its id: whoever has the old name next finds nothing behind it.
+/// Renames a tenant. Everything else refers to it by id, so the next holder of the old name inherits nothing.
 pub(super) fn rename(
     context: &mut Context<'_, '_>,
     asking: &TokenHash,
@@ -36,7 +37,7 @@ pub(super) fn rename(
     name: &str,
 ) -> Applied<Answer> {
     check_name("tenant", name)?;
-    // Filers look for the administrators' tenant by its name when they start.
+    // Filers look up the administrators' tenant by name at startup.
     let (row, _) = ordinary(context, asking, tenant, "renamed")?;
     if row.name != name {
         let by_name = keys::tenant_name(name);

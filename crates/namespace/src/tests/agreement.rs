@@ -1,4 +1,4 @@
-//! Versions of what commands do.
+//! Tests of state-machine versions.
 
 use hay_common::audit::{Action as Deed, CLUSTER, Stream};
 use hay_permissions::Relation;
@@ -23,7 +23,7 @@ fn a_version_is_in_use_from_its_command_on_and_for_good() {
     let agree = |version| of(Op::AgreeOn { version });
     let is_newer =
         |failed: RowsError| matches!(failed, RowsError::Newer { in_use: NEWER, known: STATE_VERSION });
-    // Whoever does not know it neither goes along nor goes on.
+    // A program that does not support the version can neither activate it nor continue afterwards.
     let mut old = Batch::over(&before);
     assert!(is_newer(apply(&mut old, &agree(NEWER)).unwrap_err()));
 
@@ -43,7 +43,8 @@ fn a_version_is_in_use_from_its_command_on_and_for_good() {
     assert!(is_newer(version_in_use(&world.rows, STATE_VERSION).unwrap_err()));
 }
 
-/// Logs are replayed, and during an upgrade filers of two releases apply the same commands.
+/// Old behaviour must stay, because logs are replayed and filers of two releases apply the same commands
+/// during an upgrade.
 #[test]
 fn what_version_5_changes_is_as_before_until_it_is_in_use() {
     let (removed, directory) = (DELETE_BATCH_MAX as u32, EntryId::from_random(0x2000));

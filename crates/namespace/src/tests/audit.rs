@@ -1,4 +1,4 @@
-//! The audit log: what is found when its rows are changed, and who sees what.
+//! Tests of the audit log's tamper detection and access control.
 
 use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
 
@@ -12,7 +12,7 @@ fn what_is_done_is_told_in_the_same_command() {
     keeps_an_audit_log(&mut MemoryRows::new());
 }
 
-/// Rows with some records, and the chain that has most of them.
+/// Rows with some records, and the chain that holds most of them.
 fn rows() -> (MemoryRows, Chain) {
     let mut rows = MemoryRows::new();
     let mut office = Office::open(&mut rows);
@@ -39,7 +39,8 @@ fn rows_that_were_changed_on_the_disk_are_found() {
         for byte in 0..whole[&key(number)].len() {
             let mut rows = whole.clone();
             rows.get_mut(&key(number)).unwrap()[byte] ^= 1;
-            // When it was written stands in the record, too; that it can be read tells nobody that it is right.
+            // The row's timestamp duplicates the one in the record. It is not verified, so a change to it can
+            // go undetected.
             let is_time = (1..7).contains(&byte);
             let found = fault(&rows);
             assert!(
@@ -87,7 +88,7 @@ fn a_tenant_sees_its_own_part_and_an_administrator_all() {
         let parts = seen(wanted).unwrap().parts;
         assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant) && parts.len() == 1);
     }
-    // Nor by a place in another's.
+    // A cursor into another tenant's chain gives no access either.
     let after = Some((Chain { tenant: CLUSTER, stream: Stream::Deeds }, 0));
     let parts = seen(AuditQuery { after, ..all() }).unwrap().parts;
     assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant));
@@ -134,7 +135,8 @@ fn of_a_deleted_tenant_no_chain_is_left() {
     office.change(key).unwrap();
     office.refuse(Some(token), 1, 100);
     let forget = Op::ForgetAudit { kept_ms: 0, max: 100 };
-    // Its chains are empty while it lives, and go with it; the last deed's goes with that.
+    // Chains that are empty at deletion go with the tenant. The chain that records the deletion goes when
+    // that record expires.
     office.op(forget.clone());
     office.change(Change::DeleteTenant { tenant }).unwrap();
     while office.op(Op::ClearTenants) != (Reply::Swept { done: 0, more: false }) {}

@@ -1,4 +1,4 @@
-//! For how long a backup is kept in mind.
+//! Tests of backup retention.
 
 use hay_common::ids::BackupId;
 
@@ -21,7 +21,7 @@ fn a_backup_that_is_asked_for_again_is_kept_for_as_long_from_then_on() {
     begin(&mut world, 2 * HOUR_MS);
     let first = kept(&mut world).unwrap();
     world.advance(HOUR_MS);
-    // Never shorter than was said before.
+    // The expiry is never shortened.
     begin(&mut world, HOUR_MS / 2);
     assert_eq!(kept(&mut world), Some(first));
     begin(&mut world, 2 * HOUR_MS);
@@ -32,7 +32,7 @@ fn a_backup_that_is_asked_for_again_is_kept_for_as_long_from_then_on() {
     world.advance(HOUR_MS);
     assert_eq!(kept(&mut world), None);
 
-    // One that these metadata came from stays until it is released.
+    // The backup from which the metadata was restored stays until it is released.
     let row = BackupRow { expires_ms: None, ..first };
     world.rows.insert(keys::backup(id), row.encode());
     begin(&mut world, HOUR_MS);

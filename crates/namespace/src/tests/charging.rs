@@ -1,5 +1,5 @@
-//! Random histories of tenants with the same contents: who pays for what, against a model that looks at nothing but their files, and deals each content out byte
-//! by byte.
+//! Random histories of tenants with overlapping contents. Charges are checked against a model that reads only
+//! their files and apportions each content byte by byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ fn tenants_are_charged_in_memory() {
     tenants_are_charged(&mut MemoryRows::new());
 }
 
-/// What the files of all tenants refer to, and how many bytes they have.
+/// The contents that each tenant's files reference, and each tenant's total bytes.
 fn files(all: &MemoryRows) -> (BTreeSet<(ContentHash, TenantId)>, BTreeMap<TenantId, u64>) {
     let tenant = |key: &[u8]| TenantId::from_slice(&key[1..17]).unwrap();
     let (mut refer, mut bytes) = (BTreeSet::new(), BTreeMap::new());
@@ -41,18 +41,18 @@ fn files(all: &MemoryRows) -> (BTreeSet<(ContentHash, TenantId)>, BTreeMap<Tenan
 
 #[derive(Default)]
 struct Slow {
-    /// Since when each tenant has each content.
+    /// When each tenant acquired each content.
     since: BTreeMap<(ContentHash, TenantId), u64>,
     bytes: BTreeMap<TenantId, u64>,
-    /// What each pays for, where that is not its own.
+    /// Each tenant's chargeable bytes, in modes other than `full`.
     levels: BTreeMap<TenantId, u64>,
-    /// By tenant and day: bytes times ms, stored and charged.
+    /// Stored and charged byte-milliseconds, by tenant and day.
     used: BTreeMap<(TenantId, u64), (u128, u128)>,
     log_ms: u64,
 }
 
 impl Slow {
-    /// Looks at what is there after a command.
+    /// Updates the model from the rows after a command.
     fn look(&mut self, market: &Market<'_>) {
         let (refer, bytes) = files(&dump(market.engine));
         self.since.retain(|had, _| refer.contains(had));
@@ -78,7 +78,7 @@ impl Slow {
         paid
     }
 
-    /// Time passes, with all as it is.
+    /// Advances time without changing any files.
     fn pass(&mut self, now_ms: u64) {
         for (tenant, bytes) in &self.bytes {
             let level = self.levels.get(tenant).unwrap_or(bytes);
@@ -101,7 +101,7 @@ fn deeds(market: &mut Market<'_>, random: &mut StdRng, shares: &mut u8, ids: &mu
     let path = format!("f{}", random.random_range(0..4));
     *ids += 1;
     let entry_id = EntryId::from_random(*ids << 64);
-    // Whatever is refused changes nothing.
+    // A refused command changes nothing.
     match random.random_range(0..16) {
         0..6 => {
             let content = if random.random() { with_copy(content, *ids) } else { without_copy(content) };
@@ -159,7 +159,7 @@ fn lives(seed: u64) {
             }
         }
         if random.random_range(0..6) > 0 {
-            // Often several things happen at one moment.
+            // Several commands often share a timestamp.
             continue;
         }
         if random.random() {
@@ -204,7 +204,7 @@ fn who_comes_between_two_reckonings_pays_like_the_others() {
     market.put(1, "a", with_copy(1, 100));
     charge(&mut market, Charging::Split);
     keep_accounts(&mut market, 9);
-    // One that was there, and one that was not: what both have counts from the next reckoning on.
+    // For an existing and a new tenant alike, new contents are charged from the next round on.
     let late = super::tenants::id(77);
     market.by(TOKEN, super::tenants::create("late", 77)).unwrap();
     market.by(TOKEN, super::tenants::create_key(late, "key", 77, Access::Write)).unwrap();

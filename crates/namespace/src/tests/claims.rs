@@ -1,5 +1,5 @@
-//! What the inner services take by its hash: of another tenant's contents, nothing comes of it. Gateways hash what clients send, and would have to
-//! be lied to.
+//! Tests that a content hash in an internal call gives no access to another tenant's content. Gateways hash
+//! what clients send, so such a call would require deceiving a gateway.
 
 use hay_common::ids::TenantId;
 
@@ -9,7 +9,7 @@ use super::*;
 const OWNER: u8 = 1;
 const THIEF: u8 = 2;
 
-/// The owner has content 1 as a file and contents 2 and 3 as chunks of one.
+/// The owner has content 1 as a file, and contents 2 and 3 as the chunks of another.
 fn world() -> World {
     let mut world = World::with_two();
     world.act_as(token(OWNER), Action::PutFile(put("secret", with_copy(1, 100)))).unwrap();
@@ -48,7 +48,7 @@ fn a_hash_of_anothers_content_gives_nothing() {
     }
     refused_with(&mut world, Action::PutFile(put("mine", published())), ErrorCode::CopyGone);
 
-    // What is only asked.
+    // Queries reveal nothing either.
     let caller = |tree: Option<TenantId>| Caller { token: token(THIEF), tree };
     let hashes = [1, 2, 3].map(|n| chunk(n).hash);
     for (tree, refused) in [(None, ErrorCode::NotFound), (Some(id(u128::from(OWNER))), ErrorCode::Forbidden)]
@@ -62,7 +62,7 @@ fn a_hash_of_anothers_content_gives_nothing() {
         let checked =
             query::check_put(&world.rows, caller(None), &put("mine", known), Some(&known), None).unwrap();
         assert!(!checked.needs_no_bytes);
-        // Nor does anybody lose what he has by it.
+        // Nor can a damage report by hash affect the owner's copy.
         let report = report(n, 100 + u128::from(n) - u128::from(n == 1));
         let before = rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy);
         assert_eq!(world.act_as(token(THIEF), report), Ok(Answer::Reported));

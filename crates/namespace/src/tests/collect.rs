@@ -1,4 +1,4 @@
-//! Copies that nobody points to, and references that come back to them at every point.
+//! Tests of garbage collection, with references that return at each stage.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -63,7 +63,7 @@ fn a_copy_goes_when_nobody_has_pointed_to_it_for_the_grace() {
     let copies = world.condemned();
     assert_eq!(copies.len(), 3);
     assert_eq!((copies[0].volume, copies[0].cookie), (VolumeId(3), Cookie(101)));
-    // What was answered meanwhile for some of them only; and once more for all.
+    // First confirm only some of the deletions, then all of them again.
     assert_eq!(world.forget(copies[..2].to_vec()), 2);
     assert_eq!((world.counters().copies, world.condemned().len()), (1, 1));
     assert_eq!(world.forget(copies), 1);
@@ -79,7 +79,7 @@ fn a_reference_that_comes_back_in_time_keeps_its_copy_and_one_that_is_late_bring
     world.put("a", with_copy(1, 100)).unwrap();
     world.act(delete("a", false)).unwrap();
     world.advance(GRACE_MS);
-    // The copy waits to be condemned, and somebody names it.
+    // A put names the copy while it waits in the delete queue.
     world.put("b", with_copy(1, 100)).unwrap();
     assert_eq!(world.condemn(), (0, false));
     assert_eq!((world.counters().delete_queue, copy_in_use(&world, 1).1), (0, CopyState::Live));
@@ -88,7 +88,7 @@ fn a_reference_that_comes_back_in_time_keeps_its_copy_and_one_that_is_late_bring
     world.act(delete("b", false)).unwrap();
     world.advance(GRACE_MS);
     assert_eq!(world.condemn(), (1, false));
-    // Its needle may be gone already.
+    // Once the copy is marked, its needle may already be deleted.
     assert_eq!(world.put("c", with_copy(1, 100)), Err(ErrorCode::CopyGone));
     assert_eq!(world.put("c", without_copy(1)), Err(ErrorCode::CopyGone));
     world.put("c", with_copy(1, 101)).unwrap();
@@ -97,8 +97,8 @@ fn a_reference_that_comes_back_in_time_keeps_its_copy_and_one_that_is_late_bring
     assert_eq!((world.counters().copies, copy_in_use(&world, 1)), (1, (copy(101).id, CopyState::Live)));
 }
 
-/// Nothing else would ever name it. What is refused for good stays so, whatever was in the way; of other commands the same may come again as long as their
-/// session lives, and be taken.
+/// No other command would ever name such a copy. A final refusal stays final even if its cause goes away.
+/// After other refusals, a retry may succeed as long as the session lives.
 #[test]
 fn what_comes_with_a_command_that_does_not_take_it_is_collected_when_it_never_will() {
     let mut world = World::new();
@@ -115,7 +115,7 @@ fn what_comes_with_a_command_that_does_not_take_it_is_collected_when_it_never_wi
     let add =
         AddReferences { manifest: ManifestId::from_random(5), first_number: 0, first_offset: 0, chunks };
     assert_eq!(world.act(Action::AddReferences(add)), Err(ErrorCode::CopyGone));
-    // Once more, by somebody who did not hear the answer.
+    // A retry by a client that missed the reply.
     for copy in [300, 301] {
         let idempotency = Some(Idempotency { key: "c".into(), fingerprint: [1; 32] });
         world.act(Action::PutFile(PutFile { idempotency, ..put("c", with_copy(3, copy)) })).unwrap();
@@ -134,7 +134,7 @@ fn what_comes_with_a_command_that_does_not_take_it_is_collected_when_it_never_wi
     assert_eq!(gone(&mut world), [copy(100).id, copy(200).id, copy(301).id]);
 }
 
-/// Only what is still condemned, and where it was said to be, is forgotten.
+/// Only the rows of copies that are still marked, and at the reported location, are removed.
 #[test]
 fn nothing_else_is_forgotten() {
     let mut world = World::new();
@@ -189,7 +189,7 @@ fn a_command_takes_only_so_many_and_a_pass_goes_volume_by_volume() {
     assert_eq!(condemned(&world.rows, &Cursor::after(VolumeId(1)), 9).unwrap().unwrap().0.len(), 2);
 }
 
-/// Rows that note where walks begin.
+/// Rows that record the start key of each scan.
 struct Noted<'r>(&'r MemoryRows, RefCell<Vec<Key>>);
 
 impl Rows for Noted<'_> {
@@ -229,7 +229,7 @@ fn nobody_looks_where_the_delete_queue_was() {
     assert_eq!([world.condemn(), world.condemn()], [(2, true), (1, false)]);
     let (due, begin) = begins(&world);
     assert!(!due && begin > all[4]);
-    // Without a grace copies are condemned at the very log time at which others still leave.
+    // Without a grace period, copies are marked at the same log time at which others still enter the queue.
     let now = |world: &mut World| world.op(Op::Condemn { grace_ms: 0, max: 100 });
     for n in [10, 20, 30, 40] {
         remove(&mut world, n..n + 3);

@@ -1,4 +1,4 @@
-//! Files that are made of others.
+//! Tests of server-side copies.
 
 use hay_common::encryption::Encryption;
 
@@ -12,7 +12,8 @@ fn files_are_made_of_others_in_memory() {
     files_are_made_of_others(&mut MemoryRows::new());
 }
 
-/// Nobody has noted of a file that is there how its chunks are kept: whoever copies it to a secret directory has them looked at one by one.
+/// A published file does not record how its chunks are encrypted, so a copy into an encrypted directory must
+/// check each chunk.
 #[test]
 fn what_is_to_be_encrypted_is_not_taken_over_in_the_clear() {
     let mut rows = MemoryRows::new();
@@ -29,7 +30,7 @@ fn what_is_to_be_encrypted_is_not_taken_over_in_the_clear() {
     for from in ["plain/large", "plain/small"] {
         assert_eq!(copy(&mut market, from), Err(ErrorCode::CopyGone), "{from}");
     }
-    // From then on the tenant has it as secret as that.
+    // From now on the tenant's copy of the content is encrypted.
     market.try_put(1, "secret/z", sealed(3, (300, Encryption::Content, 1))).unwrap();
     assert_eq!(copy(&mut market, "plain/small"), Ok(()));
 }

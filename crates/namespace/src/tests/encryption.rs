@@ -16,7 +16,7 @@ fn tenants_encrypt_their_contents() {
     tenants_encrypt(&mut MemoryRows::new());
 }
 
-/// What is missing with the copies of all contents.
+/// The missing encryption metadata of all copies.
 fn problems(rows: &MemoryRows) -> Vec<(ContentHash, String)> {
     let mut found = Vec::new();
     for key in keys_of(rows, &keys::all(Family::Copy), Order::Forward, 99).unwrap() {
@@ -56,7 +56,8 @@ fn contents_whose_secret_is_gone_are_named() {
     assert_eq!(without(sealed_needle(seal.needle, copy(200).id)), [own].into());
 }
 
-/// Gateways have to see that what is counted on opens, whoever's secret it takes.
+/// A gateway must verify that it can decrypt a copy before deduplicating against it, even with another
+/// tenant's secret.
 #[test]
 fn the_secrets_of_what_would_be_counted_on_are_known_before() {
     let mut rows = MemoryRows::new();
@@ -72,13 +73,15 @@ fn the_secrets_of_what_would_be_counted_on_are_known_before() {
         let hashes = [1, 2, 3].map(|n| chunk(n).hash);
         openers(&rows, Caller::from(&token(n)), hashes).unwrap()
     };
-    // With leave to do so a tenant may count on what others have, but for what takes a tenant's own secret.
+    // Cross-tenant deduplication may use other tenants' copies, except those encrypted with a tenant's own
+    // secret.
     assert_eq!(taken_by(1), [key(1), key(2)]);
     assert_eq!(taken_by(2), [key(2)]);
     assert_eq!(taken_by(3), [key(1), key(2)], "it has imported the first");
 }
 
-/// What came by an import is encrypted with the secret of another tenant. Where its bytes have to come once more, they don't come in the clear.
+/// An imported content is encrypted with another tenant's secret. If it must be uploaded again, it is not
+/// stored as plaintext.
 #[test]
 fn imported_contents_never_step_back_to_the_clear() {
     let mut rows = MemoryRows::new();

@@ -1,11 +1,11 @@
-//! What followers of a tree are told.
+//! Tests of the change feed.
 
 use super::*;
 use crate::feed::query::{ChangeCursor, Since};
 use crate::model::follower::{Follower, page};
 
 impl World {
-    /// The changes of the tree since a place, as text, and the place behind them.
+    /// The changes after a position, as text, and the cursor after them.
     fn told(&self, since: Since, prefix: &str) -> (Vec<String>, ChangeCursor) {
         let page = page(&self.rows, &TOKEN, since, prefix, 100).unwrap();
         assert!(!page.more);
@@ -48,7 +48,7 @@ fn each_change_is_told_once_in_the_order_of_the_commits() {
     assert_eq!(world.put("a/b", NewContent::Empty), Err(ErrorCode::IsDirectory));
     world.act(report(2, 101)).unwrap();
     world.mv("a/b/f", "a/g", 10).unwrap();
-    // However much is in it, and while its rows follow.
+    // A directory rename is one record, whatever its size, and moving its rows adds none.
     world.put("a/h", NewContent::Empty).unwrap();
     world.mv("a/", "n/x/", 1).unwrap();
     world.op(Op::Carry { tenant: tenant(), entries: 1 });
@@ -71,7 +71,7 @@ fn each_change_is_told_once_in_the_order_of_the_commits() {
         assert_eq!(world.told(since, "").0, all);
     }
     assert_eq!(world.told(Since::Now, "").0, [""; 0]);
-    // Of a prefix, also what becomes of the directories above.
+    // A prefix filter also matches renames and removals of ancestor directories.
     assert_eq!(world.told(Since::Oldest, "m").0, ["made m/"]);
     let below = ["made a/b/", "new a/b/f 101", "put a/b/f 102", "a/b/f is a/g", "a/ is n/x/"];
     assert_eq!(world.told(Since::Oldest, "a/b/").0, below);
@@ -109,7 +109,7 @@ fn changes_are_kept_for_their_time_and_who_was_away_for_longer_is_told_so() {
     world.advance(KEPT_MS / 2);
     world.put("c", NewContent::Empty).unwrap();
     world.advance(KEPT_MS / 2);
-    // One at a time: none is lost on the way.
+    // Expiring a few records at a time loses none of the rest.
     assert_eq!(forget(&mut world, 1), Reply::Swept { done: 1, more: true });
     audit(&world.rows);
     assert_eq!(world.told(Since::Cursor(early), "").0.len(), 6, "all that came after it is there");
@@ -120,7 +120,7 @@ fn changes_are_kept_for_their_time_and_who_was_away_for_longer_is_told_so() {
     audit(&world.rows);
     assert_eq!(world.told(Since::Oldest, "").0, ["new c 0"]);
     assert_eq!(world.told(Since::Cursor(late), "").0, ["new c 0"]);
-    // Where nothing happens for long, nobody misses anything.
+    // An up-to-date cursor never expires.
     let (_, last) = world.told(Since::Oldest, "");
     world.advance(2 * KEPT_MS);
     assert_eq!(forget(&mut world, 100), Reply::Swept { done: 1, more: false });
@@ -153,7 +153,7 @@ fn a_cursor_is_good_for_the_tree_that_it_is_of() {
     assert_eq!(page(&world.rows, &TokenHash([99; 32]), Since::Now, "", 9), Err(ErrorCode::Unauthenticated));
 }
 
-/// What a put pays for being told.
+/// Measures the bytes that the feed adds to a put.
 #[test]
 fn prints_what_a_change_takes() {
     let mut world = World::new();

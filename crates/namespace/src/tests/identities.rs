@@ -1,4 +1,4 @@
-//! What issuers of tokens call users: whose an identity is, and who says so.
+//! Tests of OpenID Connect identities: which user one maps to, and who may set that.
 
 use hay_common::audit::{Action as Deed, Chain, Record, Stream};
 use hay_common::identity::Identity;
@@ -20,7 +20,7 @@ fn uncall(user: &str, subject: &str) -> Change {
     Change::People { tenant: of(1), change }
 }
 
-/// The first tenant with its manager `eve`, who has card 2, and `ann`, who has none.
+/// The first tenant with its manager `eve`, who has the token `card(2)`, and the user `ann`, who has none.
 fn managed(rows: &mut MemoryRows) -> Market<'_> {
     let mut market = Market::open(rows, 2);
     market.people(TOKEN, create(2, "eve", Sort::User(Role::Manager))).unwrap();
@@ -64,14 +64,14 @@ fn an_identity_is_one_users_alone_and_managers_say_whose() {
         (named("", "a"), ErrorCode::InvalidArgument),
         (named("i", ""), ErrorCode::InvalidArgument),
         (named("i", &long), ErrorCode::InvalidArgument),
-        // With a NUL in one it might have the hash of another.
+        // With a NUL byte, it could have the same hash as another identity.
         (named("https://id.example\0a", "1"), ErrorCode::InvalidArgument),
     ] {
         let before = dump(market.engine);
         assert_eq!(market.people(card(2), wanted.clone()), Err(refused), "{wanted:?}");
         assert_eq!(dump(market.engine), before);
     }
-    // Who is called so manages nothing until he is a manager, and from then on all that one does.
+    // An identity gets its user's role, and follows when that changes.
     assert_eq!(market.people(shown("a-1"), call("ann", "a-2")), Err(ErrorCode::Forbidden));
     market.people(card(2), set_role("ann", Role::Manager)).unwrap();
     market.people(shown("a-1"), call("ann", "a-2")).unwrap();
@@ -133,7 +133,7 @@ fn identities_are_closed_with_their_tenant_and_leave_nothing() {
         })
     };
     market.administer(Change::SuspendTenant { tenant: of(1) }).unwrap();
-    // One that is made meanwhile is closed, too.
+    // An identity added during the suspension is disabled too.
     market.people(TOKEN, call("ann", "a")).unwrap();
     for subject in ["e", "a"] {
         assert_eq!(asked(&market, subject), Err(ErrorCode::Forbidden), "{subject}");

@@ -1,4 +1,4 @@
-//! Leaves that large files have in common.
+//! Tests of shared manifest leaves.
 
 use super::*;
 use crate::leaves::next_to_fold;
@@ -18,7 +18,7 @@ fn what_came_by_a_share_is_taken_back_with_its_leaves() {
     shared_leaves_are_taken_back(&mut MemoryRows::new());
 }
 
-/// Stores a file of so many equal chunks, each of which came in a row of its own, as those of numbered uploads do.
+/// Stores a file of equal chunks with one row per chunk, as a numbered upload does.
 fn store(world: &mut World, id: u128, chunk_count: u32) {
     let id = ManifestId::from_random(id);
     for number in 0..chunk_count {
@@ -43,7 +43,7 @@ fn nothing_is_folded_until_all_filers_know_of_it() {
     store(&mut world, 1, full);
     assert_eq!(next_to_fold(&world.rows, None).unwrap(), None);
     world.op(Op::AgreeOn { version: STATE_VERSION });
-    // One chunk less than a leaf has.
+    // One chunk short of a full leaf.
     store(&mut world, 2, full - 1);
     assert_eq!(next_to_fold(&world.rows, None).unwrap(), None);
     store(&mut world, 3, full + 65);
@@ -54,7 +54,7 @@ fn nothing_is_folded_until_all_filers_know_of_it() {
         assert_eq!(world.op(Op::Fold { tenant, manifest }), Reply::Swept { done, more });
         audit(&world.rows);
     }
-    // One for the leaf, whose chunks stand in 16, and two for what is behind it.
+    // One row points to the leaf, 16 hold its chunks, and two hold the tail.
     assert_eq!(rows(&world, Family::Refs), 1 + 16 + 2);
     assert_eq!((rows(&world, Family::Manifest), rows(&world, Family::Folding)), (2, 0));
 }

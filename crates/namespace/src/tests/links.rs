@@ -1,4 +1,4 @@
-//! Links between tenants: who may make them, what they open, and what they never do.
+//! Tests of links between tenants: who may create them, and what access they give.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn new_file(path: &str, n: u64) -> Action {
     Action::PutFile(PutFile { entry_id, directory_seed, ..put(path, with_copy(n, n.into())) })
 }
 
-/// Tenant 1 has files, and 2 a link to one of them and one to their directory.
+/// Tenant 1 has files. Tenant 2 has one link to a file and one to their directory.
 fn linked(rows: &mut MemoryRows) -> Market<'_> {
     let mut market = Market::open(rows, 3);
     market.put(1, "dir/f", with_copy(1, 100));
@@ -114,7 +114,7 @@ fn pages_of_a_linked_directory_go_on_where_they_ended() {
 fn what_is_not_open_stays_closed_whoever_made_the_link() {
     let mut rows = MemoryRows::new();
     let mut market = linked(&mut rows);
-    // A guest of the tree with the link sees its name, and neither what it leads to nor where that is.
+    // A restricted caller in the link's tree sees its name, but neither its target's path nor its content.
     market.act(2, grant("own", 3, VIEWER)).unwrap();
     for path in ["own/f", "own/dir/f", "own/dir/nothing", "own/f/below"] {
         assert_eq!(market.finds(3, 2, path), Err(ErrorCode::NotFound), "{path}");
@@ -123,13 +123,13 @@ fn what_is_not_open_stays_closed_whoever_made_the_link() {
     assert!(shown.contains(&("own/f".to_owned(), None)), "{shown:?}");
     let shown = market.shows(2, 2, "own/").unwrap();
     assert!(shown.contains(&("own/f".to_owned(), Some("t1:dir/f".to_owned()))), "{shown:?}");
-    // Whoever is let in where it leads to reads by it, too, and so does the owner of that.
+    // Any caller with access to the target can read through the link, including the target's owner.
     market.act(1, grant("dir/f", 3, VIEWER)).unwrap();
     assert_eq!((market.finds(3, 2, "own/f"), market.finds(3, 2, "own/dir/f")), (Ok(101), Ok(101)));
     assert_eq!(market.finds(3, 2, "own/dir/sub/g"), Err(ErrorCode::NotFound));
     market.act(2, grant("own", 1, VIEWER)).unwrap();
     assert_eq!(market.finds(1, 2, "own/dir/sub/g"), Ok(102));
-    // A link itself opens nothing, and is nobody's to grant or to share.
+    // A link itself cannot be granted or shared.
     assert_eq!(market.act(2, grant("own/f", 3, VIEWER)), Err(ErrorCode::IsLink));
     assert_eq!(market.share(2, share_of("own/f", 1)), Err(ErrorCode::Forbidden));
 }
@@ -149,12 +149,12 @@ fn why_a_link_leads_nowhere_is_told_to_its_own_tenant() {
     let caller = Caller { token: token(2), tree: None };
     let place = view(market.engine, |rows| code(place_of(rows, caller, "own/f")));
     assert_eq!(place, Err(ErrorCode::LinkRevoked));
-    // Another file in the place of the one that it was made for is none of his business.
+    // A replacement of the link's original file is not revealed.
     market.act(1, delete("dir/f", false)).unwrap();
     assert_eq!(told(&market), [dangling, revoked]);
     market.act(1, new_file("dir/f", 7)).unwrap();
     assert_eq!(told(&market), [dangling, revoked]);
-    // A link is a name: whoever may see what has that now sees it.
+    // A link points to a path, so a caller with access sees whatever is there now.
     market.act(1, grant("dir", 2, VIEWER)).unwrap();
     assert_eq!(told(&market), [Ok(107), Ok(102)]);
     market.act(1, rename("dir/", "moved/", 1)).unwrap();
@@ -191,14 +191,15 @@ fn nothing_is_stored_by_a_link_that_a_member_has_planted() {
     for path in ["in/reports/new", "in/reports/x", "in/reports"] {
         assert_eq!(place(&market, path), Err(ErrorCode::IsLink), "{path}");
     }
-    // Another name changes nothing. One that the tenant itself has made is good.
+    // Renaming the link changes nothing. A link that the tenant itself creates is writable.
     market.act(1, rename("in/reports", "in/other", 1)).unwrap();
     assert_eq!(place(&market, "in/other/new"), Err(ErrorCode::IsLink));
     market.act(1, link(2, "trap", "in/reports", 9)).unwrap();
     assert_eq!(place(&market, "in/reports/new"), Ok("trap/new".to_owned()));
 }
 
-/// He may store anywhere, and others who store in his tenant's folders would choose where.
+/// An administrator may write anywhere, so other tenants could otherwise redirect its writes by planting
+/// links.
 #[test]
 fn an_administrator_stores_by_a_link_only_where_any_key_of_his_tenant_may() {
     let mut rows = MemoryRows::new();
@@ -244,7 +245,7 @@ fn only_who_may_gives_and_only_where_he_is_let() {
     assert_eq!(market.act(2, link(2, "own/there", "new", 3)), Err(ErrorCode::InvalidArgument), "one tree");
     assert_eq!(market.act(2, link(9, "f", "new", 3)), Err(ErrorCode::NotFound), "nobody's tree");
 
-    // No link leads to another, so that there are no circles.
+    // A link cannot point to another link, so there are no cycles.
     market.act(2, grant("own", 1, EDITOR)).unwrap();
     for source in ["own/f", "own/dir", "own/dir/sub", "own/dir/sub/g"] {
         assert_eq!(market.act(1, link(2, source, "dir/back", 3)), Err(ErrorCode::IsLink), "{source}");
@@ -260,7 +261,7 @@ fn only_who_may_gives_and_only_where_he_is_let() {
         Some(&("own/dir/back".to_owned(), None))
     );
 
-    // What is wanted is granted where it may be, and nowhere else.
+    // The requested relation is granted only if the caller may grant it.
     let editing = |from, source: &str, target: &str, n| {
         let Action::Sharing(Sharing { change: SharingChange::Link(mut link), .. }) =
             link(from, source, target, n)
@@ -275,7 +276,7 @@ fn only_who_may_gives_and_only_where_he_is_let() {
     market.act_in(1, 2, editing(1, "dir/f", "own/edited", 6)).unwrap();
     market.act_in(2, 1, new_file("dir/f", 22)).unwrap();
     assert_eq!(market.act_in(2, 1, new_file("dir/sub/g", 23)), Err(ErrorCode::Forbidden));
-    // What holds for a time only is no reason not to grant it.
+    // A grant with an expiry does not prevent the link's permanent grant.
     let to = Grantee::Tenant { name: of(2).to_string() };
     let change = PermitChange::Grant { relation: VIEWER, expires_ms: Some(market.wall_ms + 5_000) };
     market.put(1, "late", with_copy(9, 900));
@@ -319,7 +320,7 @@ fn nothing_is_changed_by_way_of_a_link() {
     ] {
         assert_eq!(market.act(2, action.clone()), Err(ErrorCode::IsLink), "{action:?}");
     }
-    // A link has a name like any file, which it can lose to another.
+    // A link can be renamed and replaced like any file.
     market.act(2, rename("own/f", "own/named", 10)).unwrap();
     market.act(2, rename("own/", "mine/", 10)).unwrap();
     assert_eq!((market.finds(2, 2, "mine/named"), market.finds(2, 2, "mine/dir/f")), (Ok(101), Ok(101)));
@@ -338,14 +339,14 @@ fn links_in_a_shared_folder_stay_behind() {
     let (sums, more) = market.import(3, 1, "in").unwrap();
     assert_eq!((sums.files, sums.left_out, more), (1, 2, false));
     assert_eq!(market.shows(3, 3, ""), Ok(vec![("in/".to_owned(), None), ("in/x".to_owned(), None)]));
-    // Nor does a link give on what can be taken back.
+    // A link cannot pass on a revocable file either.
     market.act(3, grant("in", 1, VIEWER)).unwrap();
     assert_eq!(market.act(1, link(3, "in/x", "x", 3)), Err(ErrorCode::Forbidden));
     market.act(1, link(3, "in", "in", 4)).unwrap();
     assert_eq!(market.finds(1, 1, "in/x"), Err(ErrorCode::Forbidden));
 }
 
-/// What a simple reference knows of an entry: its id, and its bytes or where it leads.
+/// The reference model's view of an entry: a file's size, or a link's target.
 #[derive(Debug, Clone, PartialEq)]
 enum Known {
     File(u64),
@@ -355,7 +356,7 @@ enum Known {
 #[derive(Default)]
 struct Reference {
     entries: BTreeMap<(u8, String), (u64, Known)>,
-    /// Files by their ids, and directories `d/` by their tenants, with whom they are open to.
+    /// Grants as (file id, grantee). `directories` holds those on `d/` as (owner, grantee).
     files: Vec<(u64, u8)>,
     directories: Vec<(u8, u8)>,
 }
@@ -388,7 +389,8 @@ impl Reference {
     }
 }
 
-/// Three tenants store, remove, rename, grant, revoke and link in any order: each reads what it should, and who follows a tree has it.
+/// Three tenants store, remove, rename, grant, revoke and link in random order. Reads must match the
+/// reference model, and a feed follower must match its tree.
 #[test]
 fn random_links_agree_with_a_reference() {
     const PATHS: [&str; 4] = ["a", "b", "d/a", "d/b"];
@@ -414,7 +416,7 @@ fn random_links_agree_with_a_reference() {
                     let is_link = matches!(known.entries.get(&at), Some((_, Known::Link { .. })));
                     assert_eq!(put, if is_link { Err(ErrorCode::IsLink) } else { Ok(()) });
                     if !is_link {
-                        // A file that is replaced stays the same.
+                        // A replaced file keeps its id.
                         let id = known.entries.get(&at).map_or(step, |(id, _)| *id);
                         known.entries.insert(at, (id, Known::File(100 + step)));
                     }
@@ -480,6 +482,6 @@ fn random_links_agree_with_a_reference() {
             follower.check(market.engine);
         }
     }
-    // What is there, what is not, and what was revoked or removed behind a link.
+    // The histories must cover found, missing, revoked and dangling results.
     assert!(read.len() >= 4, "{read:?}");
 }

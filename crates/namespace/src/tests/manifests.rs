@@ -1,4 +1,4 @@
-//! Files of many chunks.
+//! Tests of files with many chunks.
 
 use super::*;
 
@@ -75,7 +75,7 @@ fn ranges_of_a_large_file_are_found() {
     assert_eq!(world.resolve("big", suffix(u64::MAX)).unwrap().2.len(), REFS_PER_ROW_MAX);
     let beyond = WantedChunks { offset, suffix: None, count: 1 };
     assert!(world.resolve("big", beyond).unwrap().2.is_empty());
-    // Pages of the manifest, from any number.
+    // Page through the manifest, starting at arbitrary chunk numbers.
     let id = ManifestId::from_random(1);
     let mut seen = Vec::new();
     while (seen.len() as u32) < number {

@@ -1,4 +1,4 @@
-//! Several tenants with a copy each, of which one stays.
+//! Tests of merging several tenants' copies of a content into one.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn other(n: u8) -> TenantId {
     TenantId::from_random(1_000 + u128::from(n))
 }
 
-/// With tenants 0, 1 and 2.
+/// A world with tenants 0, 1 and 2.
 fn world() -> World {
     let mut world = World::new();
     for n in 0..3 {
@@ -90,7 +90,7 @@ fn who_pointed_to_the_loser_points_to_the_winner_and_the_loser_is_collected() {
         world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
         world.as_other(n, Action::PutFile(put("b", with_copy(u64::from(n), 200 + u128::from(n))))).unwrap();
     }
-    // What nobody points to is no duplicate: it goes anyway.
+    // An unreferenced copy is not a duplicate, since it will be collected anyway.
     world.as_other(0, Action::PutFile(put("c", with_copy(0, 300)))).unwrap();
     let found = world.duplicates();
     assert_eq!(found.iter().map(|found| found.chunk).collect::<Vec<_>>(), [chunk(7)]);
@@ -101,7 +101,7 @@ fn who_pointed_to_the_loser_points_to_the_winner_and_the_loser_is_collected() {
     assert_eq!(world.merge(7, 100, 102, 9), (1, false));
     assert!(world.duplicates().is_empty());
     assert_eq!(world.counters().delete_queue, 3);
-    // Each has its own file still, and the copy goes with the last of them.
+    // Each tenant still has its own file, and the copy is queued with the last of them.
     for n in 0..3 {
         world.as_other(n, delete("a", false)).unwrap();
         assert_eq!(world.counters().delete_queue, 3 + u64::from(n == 2));
@@ -119,10 +119,10 @@ fn nobody_is_given_a_copy_that_may_not_be_relied_on() {
     assert_eq!(world.merge(7, 100, 101, 9), (0, false), "a damaged one does not win");
     assert_eq!(world.merge(7, 101, 101, 9), (0, false), "nor one against itself");
     assert_eq!(world.merge(7, 999, 101, 9), (0, false), "nor one that is not there");
-    // Who had a damaged one has a good one then.
+    // Merging replaces a tenant's damaged copy with a good one.
     assert_eq!(world.merge(7, 101, 100, 9), (1, false));
     assert_eq!(world.used_by(0, 7), copy(101).id);
-    // One that nobody points to is about to go.
+    // An unreferenced copy is about to be collected, so it cannot win.
     world.as_other(2, Action::PutFile(put("a", with_copy(7, 102)))).unwrap();
     world.as_other(2, delete("a", false)).unwrap();
     assert_eq!(world.merge(7, 102, 101, 9), (0, false));
@@ -148,7 +148,7 @@ fn a_command_moves_only_so_many_tenants() {
     let mut world = world();
     world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
     for n in 1..3 {
-        // The same copy: they were joined before.
+        // Both use the same copy, as after an earlier merge.
         world.as_other(n, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
     }
     assert_eq!(world.merge(7, 100, 101, 1), (1, true));
@@ -178,7 +178,7 @@ fn who_may_count_on_others_brings_no_copy_of_his_own() {
     for content in [without_copy(8), NewContent::Chunk(other)] {
         assert_eq!(across(&mut world, 2, "a", content), Err(ErrorCode::CopyGone), "{content:?}");
     }
-    // What nobody uses any more is about to go, and a damaged copy is no copy to begin with.
+    // Neither an unreferenced copy nor a damaged one is used for deduplication.
     for n in 0..2 {
         world.as_other(n, delete("a", false)).unwrap();
     }
@@ -201,13 +201,14 @@ fn copies_that_wait_to_be_collected_keep_none_from_being_joined() {
     assert_eq!(world.duplicates(), [Duplicates { chunk: chunk(7), copies: vec![copy(900), copy(901)] }]);
 }
 
-/// Uploads and deletes of the same contents by three tenants, the merger and the collector, each step of them at any moment.
+/// Randomly interleaves three tenants' uploads and deletes of the same contents with the steps of the merge
+/// job and the collector.
 struct Race {
     world: World,
     random: StdRng,
     /// Needles in the volumes.
     needles: BTreeSet<CopyId>,
-    /// What the merger has compared, and not proposed yet: whatever has come since, the command decides.
+    /// Merges that the job has verified but not yet proposed. The command must handle any change since then.
     compared: Vec<Merge>,
     copies: u128,
     merged: u64,
@@ -223,7 +224,7 @@ impl Race {
                 self.needles.insert(copy(self.copies).id);
                 self.world.as_other(n, Action::PutFile(put(&path, with_copy(content, self.copies)))).unwrap();
             }
-            // Refused where the tenant has no live copy.
+            // Refused if the tenant has no live copy.
             3 => drop(self.world.as_other(n, Action::PutFile(put(&path, without_copy(content))))),
             4..6 => drop(self.world.as_other(n, delete(&path, false))),
             6 => {
@@ -249,7 +250,8 @@ impl Race {
         }
     }
 
-    /// Condemns, deletes needles, and forgets their copies or is cut off before. Whether there was anything to do.
+    /// Marks copies and deletes their needles. Removes their rows only with `forgets`, to simulate a crash.
+    /// Returns whether there was any work.
     fn collect(&mut self, forgets: bool) -> bool {
         let condemning = self.world.op(Op::Condemn { grace_ms: 0, max: 2 });
         let Some((copies, _)) = condemned(&self.world.rows, &Cursor::start(), 9).unwrap() else {

@@ -42,7 +42,7 @@ mod stored_backup;
 mod tenants;
 mod uploads;
 
-/// A tenant with an open session, and commands numbered by themselves.
+/// A test driver: one tenant with an open session and automatically numbered commands.
 struct World {
     rows: MemoryRows,
     session: SessionId,
@@ -235,7 +235,7 @@ fn a_replaced_file_keeps_its_id_and_drops_what_it_held() {
     assert_eq!(id, same);
     let counters = world.counters();
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (1, 2, 1));
-    // The content that was dropped is not the tenant's any more.
+    // The tenant no longer owns the replaced content.
     assert_eq!(world.put("g", without_copy(1)), Err(ErrorCode::CopyGone));
     assert_eq!(world.resolve("f", WantedChunks { count: 9, ..Default::default() }).unwrap().1, 102);
 }
@@ -265,7 +265,7 @@ fn a_second_upload_of_the_same_content_does_not_leak() {
         (counters.copies, counters.copy_bytes, counters.delete_queue, counters.references),
         (2, 100, 1, 2)
     );
-    // The very copy that the tenant uses comes again, under another session: it must not be queued.
+    // The copy that the tenant already uses is named again. It must not be queued.
     world.put("c", with_copy(1, 100)).unwrap();
     let counters = world.counters();
     assert_eq!((counters.copies, counters.delete_queue, counters.references), (2, 1, 3));
@@ -280,12 +280,12 @@ fn a_condemned_copy_is_not_relied_on() {
     row.copy.state = CopyState::Condemned;
     world.rows.insert(key, row.encode());
     assert_eq!(query::find_own(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
-    // No row may point to a condemned copy; where one does all the same, nothing more relies on it.
+    // No row should point to a marked copy. If one does anyway, the copy gains no further references.
     for content in [without_copy(1), with_copy(1, 100)] {
         let command = world.command(Action::PutFile(put("b", content)));
         assert_eq!(world.send(&command), Err(ErrorCode::CopyGone));
     }
-    // The row moves to the copy that came; the condemned one is the collector's.
+    // The row switches to the new copy, and the marked one is left to the collector.
     let command = world.command(Action::PutFile(put("b", with_copy(1, 102))));
     assert!(world.send(&command).is_ok());
     let own = OwnRow::decode(&world.rows[&keys::own(tenant(), &chunk(1).hash)]).unwrap();
@@ -311,24 +311,24 @@ fn a_damaged_copy_is_read_on_and_replaced_by_the_next_upload() {
     assert_eq!(world.act(report(1, 100)), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1), (copy(100).id, CopyState::Damaged));
     assert_eq!(world.counters().delete_queue, 0, "it may be all there is");
-    // It is read on: the fault may have passed.
+    // Reads still use the copy, because the fault may be transient.
     let after = query::resolve(&world.rows, &TOKEN, "a", wanted).unwrap().1[0].copy;
     assert_eq!((after.id, after.location), (before.id, before.location));
-    // But nothing new relies on it, not even when its own commit is repeated.
+    // But it gains no new references, not even from a retry of its own commit.
     assert_eq!(query::find_own(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
     let known = without_copy(1);
     let checked = query::check_put(&world.rows, &TOKEN, &put("b", known), Some(&known), None).unwrap();
     assert!(!checked.needs_no_bytes);
     assert_eq!(world.put("b", without_copy(1)), Err(ErrorCode::CopyGone));
     assert_eq!(world.put("b", with_copy(1, 100)), Err(ErrorCode::CopyGone));
-    // Bytes that come again heal every file of that content.
+    // Uploading the bytes again repairs every file with that content.
     world.put("b", with_copy(1, 101)).unwrap();
     assert_eq!(copy_in_use(&world, 1), (copy(101).id, CopyState::Live));
     let counters = world.counters();
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (2, 2, 1));
     let healed = query::resolve(&world.rows, &TOKEN, "a", wanted).unwrap().1[0].copy;
     assert_eq!(healed.id, copy(101).id);
-    // Told once more of the copy that was replaced: nothing to do.
+    // Another report about the replaced copy does nothing.
     assert_eq!(world.act(report(1, 100)), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1), (copy(101).id, CopyState::Live));
 }
@@ -342,7 +342,7 @@ fn a_damaged_copy_goes_with_its_last_reference_and_reports_of_others_change_noth
         assert_eq!(world.act(elsewhere), Ok(Answer::Reported));
     }
     assert_eq!(dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id)), before);
-    // Who may only read finds damage like anybody else.
+    // A read-only key can report damage too.
     let mut command = world.command(report(1, 100));
     command.token = READER;
     assert_eq!(world.send(&command), Ok(Answer::Reported));
@@ -354,7 +354,7 @@ fn a_damaged_copy_goes_with_its_last_reference_and_reports_of_others_change_noth
     assert_eq!((counters.contents_owned, counters.copies, counters.delete_queue), (0, 1, 1));
 }
 
-/// Two tenants that use one copy: it goes to the collector only when the second has let go of it too.
+/// Two tenants use one copy. It is queued for collection only after both have released it.
 #[test]
 fn a_damaged_copy_waits_for_all_who_point_to_it() {
     let mut world = World::new();
@@ -450,7 +450,7 @@ fn a_recursive_delete_goes_in_batches_and_keeps_parents() {
         world.send(&command).unwrap();
     }
     world.put("d-beside", NewContent::Empty).unwrap();
-    // As a gateway does it: each step under a key of its own.
+    // Like a gateway, use a separate idempotency key for each step.
     let remove = |world: &mut World| {
         let mut removed = Vec::new();
         loop {
@@ -473,7 +473,7 @@ fn a_recursive_delete_goes_in_batches_and_keeps_parents() {
     let removed = [DELETE_BATCH_MAX, DELETE_BATCH_MAX, 7 + 10];
     assert_eq!(remove(&mut world), removed);
     assert_eq!(world.list("", true, 0, "").0, ["d-beside"]);
-    // The answer was lost, and somebody has used the name since.
+    // The reply was lost, and the path has been reused since.
     world.put("d/new", NewContent::Empty).unwrap();
     assert_eq!(remove(&mut world), removed, "asked again");
     assert_eq!(world.list("", true, 0, "").0, ["d-beside", "d/", "d/new"]);

@@ -1,4 +1,4 @@
-//! Commands that act once, and the time that forgets them.
+//! Tests of at-most-once commands, and of expiry by log time.
 
 use super::*;
 
@@ -9,11 +9,11 @@ fn a_repeated_command_acts_once() {
     let answer = world.send(&first).unwrap();
     let remove = world.command(delete("a", false));
     world.send(&remove).unwrap();
-    // The late twin of the put must not bring the file back.
+    // A delayed duplicate of the put must not resurrect the file.
     assert_eq!(world.send(&first), Ok(answer));
     assert_eq!(world.resolve("a", WantedChunks::default()), Err(ErrorCode::NotFound));
     assert_eq!(world.send(&remove), Ok(Answer::Deleted { removed: 1, more: false }));
-    // Another command under a used sequence is an error, never applied.
+    // A different command with a used sequence number is refused.
     let other = ClientCommand { action: delete("b", false), ..first.clone() };
     assert_eq!(world.send(&other), Err(ErrorCode::InvalidArgument));
     assert_eq!(world.send(&ClientCommand { sequence: 0, ..first }), Err(ErrorCode::InvalidArgument));
@@ -89,8 +89,8 @@ fn use_session(world: &mut World, n: u128) -> Result<Answer, ErrorCode> {
     world.send(&command)
 }
 
-/// A tenant with as many sessions as there may be: those from 1000 on, opened a second after one another. The session of
-/// the world itself is used last.
+/// A world with the maximum number of sessions. Their ids start at 1000, and they are opened in groups one
+/// second apart. The world's own session is used last.
 fn full_world() -> World {
     let mut world = World::new();
     for n in 0..u128::from(SESSIONS_MAX) - 1 {
@@ -112,7 +112,7 @@ fn at_the_limit_the_longest_unused_session_makes_room() {
     assert_eq!(open(&mut world, 1, u128::from(SESSIONS_PER_GRANT_MAX) + 1), Err(ErrorCode::InvalidArgument));
     let mut world = full_world();
     use_session(&mut world, 1001).unwrap();
-    // Gateways start again and again: each takes the place of those that went away.
+    // A restarted gateway's sessions replace abandoned ones.
     open(&mut world, 10_000, 16).unwrap();
     audit(&world.rows);
     assert_eq!(use_session(&mut world, 1000), Err(ErrorCode::SessionExpired), "never used, and the oldest");
@@ -121,7 +121,7 @@ fn at_the_limit_the_longest_unused_session_makes_room() {
         assert!(use_session(&mut world, stays).is_ok(), "{stays}");
     }
     assert!(world.put("still", NewContent::Empty).is_ok());
-    // What is over is swept at the next tick; opening the same ones once more ends none.
+    // Evicted sessions are removed by the next expiry. Reopening the same sessions evicts none.
     open(&mut world, 10_000, 16).unwrap();
     assert_eq!(world.counters().sessions, SESSIONS_MAX + 16);
     world.op(Op::Expire);
@@ -135,14 +135,14 @@ fn a_session_in_use_is_never_ended_to_make_room() {
         use_session(&mut world, 1000 + n).unwrap();
     }
     assert_eq!(open(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
-    // All but one were used long ago.
+    // All but one have been idle for long.
     world.advance(SESSION_IDLE_MIN.as_millis() as u64 - 1);
     assert_eq!(open(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
     use_session(&mut world, 1000).unwrap();
     world.advance(1);
     open(&mut world, 10_000, 1).unwrap();
     assert!(use_session(&mut world, 1000).is_ok());
-    // Nor do those of one grant take each other's place.
+    // Sessions of the same grant do not evict each other.
     let mut world = full_world();
     for n in 8..u128::from(SESSIONS_MAX) - 1 {
         use_session(&mut world, 1000 + n).unwrap();
@@ -195,7 +195,8 @@ fn the_log_time_never_goes_back_and_follows_jumps_in_steps() {
     assert_eq!(tick(START_MS + 10 + 4 * step), (10 + 4 * step, 0));
 }
 
-/// A leader's clock jumps two hours ahead, and back when somebody has seen it: nothing is over before its time, and all goes on.
+/// The leader's clock jumps two hours ahead and is then corrected. Nothing expires early, and commands keep
+/// working.
 #[test]
 fn a_clock_that_jumps_two_hours_ends_nothing() {
     let mut world = World::new();
@@ -215,7 +216,7 @@ fn a_clock_that_jumps_two_hours_ends_nothing() {
     assert!(world.put("b", with_copy(2, 101)).is_ok());
 }
 
-/// After a standstill the log time runs faster than the clock until it has caught up.
+/// After downtime, log time runs faster than the clock until it has caught up.
 #[test]
 fn lives_last_as_long_as_promised_while_the_log_time_catches_up() {
     let mut world = World::new();
@@ -240,10 +241,10 @@ fn lives_last_as_long_as_promised_while_the_log_time_catches_up() {
     pass(&mut world, 23 * 3600);
     assert_eq!(world.counters().manifests_unpublished, 1);
     assert!(use_session(&mut world, 1000).is_ok());
-    // By then the log time has caught up, and all is over when it should be.
+    // By now log time has caught up, and everything expires on schedule.
     pass(&mut world, 3600 + 10);
     assert_eq!((world.counters().manifests_unpublished, world.counters().sessions), (0, 0));
-    // A clock that is wrong by years for a moment keeps nothing for years.
+    // A clock that is briefly wrong by years does not extend lifetimes by years.
     let mut world = World::new();
     world.wall_ms += 20 * 365 * 24 * 3_600_000;
     open(&mut world, 1000, 1).unwrap();
@@ -267,7 +268,7 @@ fn a_begin_whose_answer_was_lost_gets_it_again() {
     let before = query::check_put(&world.rows, &TOKEN, &wanted, known, numbered).unwrap();
     assert_eq!((before.answered, before.needs_no_bytes), (None, true));
     let answer = world.send(&command).unwrap();
-    // The condition does not hold any more, because of this very put.
+    // The precondition now fails because of this put's own effect.
     let again = query::check_put(&world.rows, &TOKEN, &wanted, known, numbered).unwrap();
     assert_eq!(again.answered, Some(answer));
     let code = |session, sequence| match query::check_put(

@@ -1,4 +1,4 @@
-//! Users and groups: who manages them, what they may do, and what is left when they go.
+//! Tests of users and groups: management, access and deletion.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ fn a_user_may_what_he_is_granted_until_he_is_gone() {
     lets_users_in(&mut MemoryRows::new());
 }
 
-/// The first tenant with its manager `eve`, who has card 2.
+/// The first tenant with its manager `eve`, who has the token `card(2)`.
 fn managed(rows: &mut MemoryRows) -> Market<'_> {
     let mut market = Market::open(rows, 2);
     market.people(TOKEN, create(2, "eve", MANAGER)).unwrap();
@@ -68,7 +68,7 @@ fn managers_say_who_the_users_are_and_nothing_else() {
         assert_eq!(market.people(card(2), wanted.clone()), Err(refused), "{wanted:?}");
         assert_eq!(dump(market.engine), before);
     }
-    // A group may be called as a user is, but hold itself it can't.
+    // A group may have the same name as a user, but cannot contain itself.
     market.people(card(2), create(3, "ann", Sort::Group)).unwrap();
     assert_eq!(market.people(card(2), add("ann", group("ann"))), Err(ErrorCode::InvalidArgument));
     assert_eq!(market.people(card(2), remove("ann", user("ann"))), Err(ErrorCode::NotFound));
@@ -87,7 +87,7 @@ fn managers_say_who_the_users_are_and_nothing_else() {
     assert_eq!(market.by(card(2), revoke(of(1), "card 1")), Ok(Answer::Done));
     assert_eq!(market.sees(card(1), 1, ""), Err(ErrorCode::Unauthenticated));
 
-    // With a key that may only read he manages nothing.
+    // A manager's read-only key cannot manage users.
     market.people(card(2), give(4, "eve", Access::Read)).unwrap();
     assert_eq!(market.people(card(4), create(9, "x", MEMBER)), Err(ErrorCode::Forbidden));
     assert_eq!(market.sees(card(4), 1, ""), Ok(0));
@@ -100,7 +100,7 @@ fn what_is_the_tenants_business_its_members_are_not_told() {
     market.people(card(2), create(1, "ann", MEMBER)).unwrap();
     market.people(card(2), give(1, "ann", Access::Write)).unwrap();
     market.stores(own(1), "d/a", 1).unwrap();
-    // Also where he may see all of it.
+    // This holds even if the user may read the whole tree.
     for granted in [false, true] {
         if granted {
             market.act(1, permit("", Grantee::Named(user("ann")), Relation::OWNER)).unwrap();
@@ -122,7 +122,7 @@ fn what_is_the_tenants_business_its_members_are_not_told() {
             });
         }
     }
-    // An owner lets others in all the same, but nothing leaves the tree by a reference.
+    // A user who is an owner can still grant access, but cannot create shares.
     market.by(card(1), permit("d", Grantee::Everybody, Relation::VIEWER)).unwrap();
     let change = SharingChange::Create(share_of("d/a", 1));
     let share = Action::Sharing(Sharing { change, idempotency: None });
@@ -141,7 +141,7 @@ fn other_tenants_name_users_and_groups_by_their_ids() {
         market.act(1, permit("d", to.clone(), Relation::OWNER)).unwrap();
     }
     let caller = Caller { token: own(2), tree: Some(of(1)) };
-    // Whether there is such a user is not theirs to find out.
+    // Another tenant must not learn whether a user name exists.
     let named = market.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
     assert_eq!(named, Err(ErrorCode::Forbidden));
     let by_id = |n| Grantee::Key { tenant: "t1".into(), principal: person(n) };
@@ -165,7 +165,7 @@ fn other_tenants_name_users_and_groups_by_their_ids() {
         let eve = Grantee::Named(user("eve"));
         assert_eq!(code(check(rows, own, "", Relation::OWNER, Some(&eve))), Ok(true));
     });
-    // What a removed group had in its own tree went with it, and elsewhere it can be taken back by the id that is left.
+    // A deleted group's grants in its own tree went with it. Those in other trees can be revoked by its id.
     market.stores(own(2), "e", 2).unwrap();
     market.act(2, permit("e", by_id(3), Relation::VIEWER)).unwrap();
     market.people(card(2), delete_principal(group("staff"))).unwrap();
@@ -212,7 +212,7 @@ fn who_may_come_in_is_in_the_audit_log() {
     assert_eq!(told, expected);
 }
 
-/// Groups that hold each other in every way, against a reference that follows them by hand.
+/// Arbitrarily nested groups, checked against a naive transitive closure.
 #[test]
 fn random_groups_let_in_whom_they_should() {
     const USERS: u8 = 4;
@@ -233,7 +233,7 @@ fn random_groups_let_in_whom_they_should() {
             let to = Grantee::Named(group(&format!("g{n}")));
             market.act(1, permit(&format!("f{n}"), to, Relation::VIEWER)).unwrap();
         }
-        // (group, whether a group, member)
+        // (group, whether the member is a group, member)
         let mut held: BTreeSet<(u8, bool, u8)> = BTreeSet::new();
         for _ in 0..60 {
             let (into, is_group) = (rng.random_range(0..GROUPS), rng.random());
@@ -271,7 +271,8 @@ fn random_groups_let_in_whom_they_should() {
     assert!(allowed > 1_000, "{allowed}");
 }
 
-/// Puts `ann` into so many groups; or into `staff` alone, where each of them holds all others. By rows: commands would take long.
+/// Adds `ann` to `groups` groups. With `hold_each_other`, the groups and `staff` instead all contain each
+/// other. Writes rows directly, because commands would be slow.
 fn join_many(rows: &mut MemoryRows, groups: u128, hold_each_other: bool) {
     let all = (1..=groups).map(|n| PrincipalId::from_random(n << 32));
     let all: Vec<_> = all.chain([person(3)]).collect();
@@ -290,13 +291,14 @@ fn join_many(rows: &mut MemoryRows, groups: u128, hold_each_other: bool) {
     }
 }
 
-/// Has another version of what commands do be in use.
+/// Sets the active state-machine version.
 fn use_version(rows: &mut MemoryRows, version: u8) {
     let time = LogTimeRow::decode(&rows[&keys::log_time()]).unwrap();
     rows.insert(keys::log_time(), LogTimeRow { version, ..time }.encode());
 }
 
-/// Commands are checked one after the other, for all tenants. What she has herself, or everybody has, is not lost among her groups.
+/// Commands of all tenants are checked serially, so the group lookup is bounded. Grants to the user directly,
+/// or to everybody, must still be found.
 #[test]
 fn who_is_in_very_many_groups_keeps_nobody_waiting() {
     let (directory, ids) = ("d/".repeat(20), 77u128 << 100);
@@ -304,11 +306,11 @@ fn who_is_in_very_many_groups_keeps_nobody_waiting() {
     let file = PutFile { entry_id: EntryId::from_random(ids), directory_seed: ids + 1, ..file };
     let (everybody, others) = (Grantee::Everybody, Grantee::Tenant { name: "t2".to_owned() });
     let (ann, staff) = (Grantee::Named(user("ann")), Grantee::Named(group("staff")));
-    // Who may see each directory, who may change the outermost, and what she is told.
+    // The viewer of every directory, the editor of the outermost, and the expected result for `ann`.
     let cases = [
         (&everybody, &staff, Err(ErrorCode::Forbidden)),
         (&everybody, &ann, Ok(())),
-        // It is the first that is found of hers, and nothing is searched for.
+        // This is the first of the user's grants to be found, so no search is needed.
         (&others, &staff, Ok(())),
     ];
     let sizes = [(400, false), (110, true)];
@@ -355,7 +357,7 @@ fn who_is_in_very_many_groups_keeps_nobody_waiting() {
     }
 }
 
-/// Beside older filers one gives the answer that they give, as each of them keeps it.
+/// Under an older version the reply must match that of older filers, because each of them stores it.
 #[test]
 fn who_may_only_see_is_told_so_however_many_grants_are_over() {
     const GROUPS: u128 = 600;

@@ -1,4 +1,4 @@
-//! What tenants let others do in their trees.
+//! Tests of permissions between tenants.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -40,7 +40,7 @@ fn revoke(path: &str, to: Grantee) -> Action {
     permit(path, to, PermitChange::Revoke { relation: None })
 }
 
-/// With ids that no other put has.
+/// A put with ids that no other put uses.
 fn new_file(path: &str, n: u64) -> Action {
     let ids = u128::from(n) << 32;
     let put = PutFile {
@@ -78,7 +78,7 @@ impl World {
         self.act_as(token(A), action)
     }
 
-    /// Tenant `b` in the tree of `a`.
+    /// Acts as tenant `b` in the tree of `a`.
     fn b(&mut self, action: Action) -> Result<Answer, ErrorCode> {
         self.act_in(token(B), id(1), action)
     }
@@ -93,7 +93,7 @@ impl World {
         code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }
 
-    /// Rows of tuples, of the same from their subjects, and of those that are to go.
+    /// The numbers of `Grant`, `Held` and `GrantEnds` rows.
     fn tuples(&self) -> [usize; 3] {
         let all = dump(&self.rows);
         let granted = rows_of::<GrantRow>(&all, Family::Grant);
@@ -121,7 +121,7 @@ fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
         assert_eq!(world.b_reads(closed), nothing, "{closed:?}");
     }
     assert_eq!(world.b_lists(""), Err(ErrorCode::NotFound));
-    // Who may see it may do no more, and elsewhere nothing is told.
+    // A viewer cannot write, and learns nothing about other paths.
     for (action, refused) in [
         (new_file("dir/new", 7), ErrorCode::Forbidden),
         (new_file("dir/one", 7), ErrorCode::Forbidden),
@@ -137,7 +137,7 @@ fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
         assert_eq!(world.b(action.clone()), Err(refused), "{action:?}");
         assert_eq!(dump_but_copies(&world.rows), before);
     }
-    // Of a tree whose tenant is another, or nobody.
+    // The same holds for a tree that does not exist.
     let elsewhere = Caller { token: token(B), tree: Some(id(9)) };
     assert_eq!(world.reads_in(elsewhere, "dir/one"), nothing);
 
@@ -147,7 +147,7 @@ fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
     assert_eq!(world.tuples(), [0; 3]);
 }
 
-/// A gateway goes on reading for a while what was removed.
+/// A gateway keeps serving a deleted file for a while, so a revocation must not look like a deletion.
 #[test]
 fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
     let mut world = World::with_guest();
@@ -167,7 +167,7 @@ fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
     assert_eq!(reads_on(&world), Ok(1));
     world.a(revoke("dir", tenant_b())).unwrap();
     assert_eq!(reads_on(&world), Err(ErrorCode::Forbidden));
-    // On the file alone: that goes with it.
+    // A grant on the file itself is removed with the file.
     world.a(grant("dir/long", tenant_b(), Relation::VIEWER)).unwrap();
     assert_eq!(reads_on(&world), Ok(1));
     world.a(delete("dir/long", false)).unwrap();
@@ -179,7 +179,7 @@ fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
 fn grants_stay_with_the_entry_and_not_with_its_name() {
     let mut world = World::with_guest();
     world.a(grant("file", tenant_b(), Relation::VIEWER)).unwrap();
-    // Another content is the same file.
+    // Replacing the content keeps the same file.
     world.a(new_file("file", 11)).unwrap();
     assert_eq!(world.b_reads("file"), Ok(111));
     world.a(rename("file", "dir/renamed", 1_000)).unwrap();
@@ -191,7 +191,7 @@ fn grants_stay_with_the_entry_and_not_with_its_name() {
     world.op(Op::Expire);
     assert_eq!(world.tuples(), [0; 3]);
 
-    // A directory whose rows follow later.
+    // A directory with a pending rename.
     world.a(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
     world.a(rename("dir/", "moved/", 1)).unwrap();
     for _ in 0..10 {
@@ -201,7 +201,7 @@ fn grants_stay_with_the_entry_and_not_with_its_name() {
         );
         world.op(Op::Carry { tenant: id(1), entries: 1 });
     }
-    // All that was granted goes with the directory, however much it is.
+    // All grants are removed with the directory, however many there are.
     for n in 0..20 {
         world.act(create_key(id(2), &format!("k{n}"), 100 + n, Access::Read)).unwrap();
         let key = Grantee::Key {
@@ -229,14 +229,14 @@ fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
     world.b(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
     world.b(delete("dir/one", false)).unwrap();
     world.b(new_file("file", 22)).unwrap();
-    // The directory around them is not theirs.
+    // The guest may not change the parent directory.
     for action in [delete("dir/", true), delete("file", false), rename("dir/newer", "newer", 1_000)] {
         assert!(
             matches!(world.b(action.clone()), Err(ErrorCode::Forbidden | ErrorCode::NotFound)),
             "{action:?}"
         );
     }
-    // An upload in parts, as long as there is anything to put it to.
+    // A multi-chunk upload needs write access somewhere in the tree.
     let upload = |n| {
         Action::AddReferences(AddReferences {
             manifest: ManifestId::from_random(n),
@@ -248,7 +248,7 @@ fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
     world.b(upload(501)).unwrap();
     assert_eq!(world.act_in(token(A), id(2), upload(502)), Err(ErrorCode::NotFound));
 
-    // What the tenant has its guests don't find out.
+    // Restricted callers cannot learn which contents the tenant has.
     let known = without_copy(3);
     let wanted = put("dir/same", known);
     let needs_none = |token: u8, tree| {
@@ -259,7 +259,7 @@ fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
     let guest = Caller { token: token(B), tree: Some(id(1)) };
     assert_eq!(query::find_own(&world.rows, guest, &[chunk(3).hash]).unwrap(), [false]);
 
-    // A key that may only read changes nothing anywhere.
+    // A read-only key cannot write anywhere.
     world.act(create_key(id(2), "reader", 3, Access::Read)).unwrap();
     assert_eq!(world.act_in(token(3), id(1), new_file("dir/x", 24)), Err(ErrorCode::Forbidden));
     assert_eq!(world.reads_in(Caller { token: token(3), tree: Some(id(1)) }, "dir/newer"), Ok(121));
@@ -280,7 +280,7 @@ fn owners_let_others_in_and_one_key_may_be_named_alone() {
     assert_eq!(world.b(grant("dir/sub", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
     assert_eq!(world.reads_in(second, "dir/sub/two"), Ok(103));
     assert_eq!(world.b(grant("other", tenant_b(), Relation::VIEWER)), Err(ErrorCode::NotFound));
-    // To everybody, and by an administrator.
+    // An administrator grants to everybody.
     world.act_in(TOKEN, id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
     assert_eq!(world.reads_in(second, "other/three"), Ok(104));
 
@@ -325,7 +325,7 @@ fn owners_let_others_in_and_one_key_may_be_named_alone() {
     assert_eq!(may(caller, "dir/one", Relation::EDITOR, Some(key(first))), Ok(true));
     assert_eq!(may(caller, "other/three", Relation::VIEWER, Some(Grantee::Everybody)), Ok(true));
 
-    // A key that may only read, of the tree's tenant and of an owner.
+    // A read-only key of the tree's tenant, and one of an owner.
     world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     for (n, name) in [(1, "a"), (2, "b")] {
         world.act(create_key(id(n), "reader", 60 + n as u8, Access::Read)).unwrap();
@@ -362,7 +362,7 @@ fn what_is_shared_by_references_is_for_the_trees_own_tenant_to_say() {
     world.act(new_file("gift", 31)).unwrap();
     world.act(share("gift", 1)).unwrap();
     world.a(share("dir/one", 2)).unwrap();
-    // Who may let others in by grants may do no more than that.
+    // An owner by grant still cannot manage shares or import.
     world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     for action in [share("dir/one", 3), sharing(SharingChange::Revoke(share_id(2))), import(1, "dir/gift")] {
         let before = world.rows.clone();
@@ -376,7 +376,7 @@ fn what_is_shared_by_references_is_for_the_trees_own_tenant_to_say() {
     assert_eq!(listed(token(B), Some(id(1))), Err(ErrorCode::NotFound));
     assert_eq!(listed(token(3), None), Err(ErrorCode::Forbidden));
     assert_eq!((listed(token(A), None), listed(TOKEN, Some(id(1)))), (Ok(1), Ok(1)));
-    // An administrator may, and the log tells where he comes from.
+    // An administrator can, and the audit log records the administrator's tenant.
     let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
     let op = Box::new(Op::ClientIn { tree: id(1), command });
     world.op(Op::Audited(Audited { by: TOKEN, request: None, op }));
@@ -385,7 +385,7 @@ fn what_is_shared_by_references_is_for_the_trees_own_tenant_to_say() {
     assert_eq!((last.event.action, last.event.other), (Deed::RevokeShare, Some(tenant())));
 }
 
-/// Else whoever imports something lets in whom he likes, and the owner's list of tenants means nothing.
+/// Otherwise an importer could grant access to anyone, which would defeat the owner's recipient list.
 #[test]
 fn guests_read_what_was_imported_only_where_it_is_the_importers_for_good() {
     let mut world = World::with_guest();
@@ -429,7 +429,7 @@ fn a_tree_that_is_not_open_looks_as_if_it_were_not_there() {
     for path in ["dir/one", "dir/nothing", "", "dir/"] {
         assert_eq!(refusal(&world, "a", path), unknown);
     }
-    // What is not there in a directory that is open is so to those who may look.
+    // A caller who may read a directory may also learn that a path in it does not exist.
     for path in ["dir/sub/two", "dir/sub/nothing", "dir/sub"] {
         assert_eq!(open(&world.rows, &token(B), "a", path).unwrap(), id(1));
     }
@@ -455,7 +455,7 @@ fn a_grant_ends_with_its_time_also_while_the_log_time_is_behind() {
         code(query::resolve(rows, guest, "file", WantedChunks::default()).map(|(entry, _)| entry.size))
     };
     assert_eq!((at(world.wall_ms + 49_999), at(world.wall_ms + 50_000)), (Ok(101), Err(ErrorCode::NotFound)));
-    // Granted for longer it stays when the first time is over.
+    // An extended grant survives its original expiry.
     let change = until(&world, 90_000);
     world.a(permit("file", tenant_b(), change)).unwrap();
     assert_eq!(world.tuples(), [1, 1, 1]);
@@ -497,7 +497,7 @@ fn what_deleted_tenants_were_granted_or_had_granted_goes_with_them() {
     }
 }
 
-/// Counts rows that are looked at.
+/// Counts the rows that are read.
 pub(super) struct Counted<'r>(pub &'r MemoryRows, pub Cell<usize>);
 
 impl Rows for Counted<'_> {
@@ -532,7 +532,7 @@ fn a_check_costs_the_same_however_many_are_let_in() {
         world.a(grant("dir", Grantee::Tenant { name }, Relation::VIEWER)).unwrap();
     }
     assert_eq!([reads(&world, guest, "dir/one"), reads(&world, own, "dir/one")], before);
-    // What is somebody's own is found as if there were no grants.
+    // A tenant's reads of its own files cost the same as without grants.
     assert_eq!(reads(&world, own, "other/three"), before[1]);
 }
 
@@ -546,7 +546,7 @@ fn what_a_revoked_key_was_granted_can_be_taken_back() {
     world.act(super::tenants::revoke(id(2), "second")).unwrap();
     assert_eq!(world.a(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
     assert_eq!(world.a(revoke("file", key())), Ok(Answer::Done));
-    // Nothing waits for an end that is far away.
+    // No expiry row is left waiting for a distant time.
     assert_eq!(world.tuples(), [0; 3]);
 }
 
@@ -557,7 +557,7 @@ fn a_grant_that_ended_in_a_long_standstill_changes_nothing_any_more() {
     let expires_ms = Some(world.wall_ms + 30 * DAY_MS);
     let change = PermitChange::Grant { relation: Relation::EDITOR, expires_ms };
     world.a(permit("dir", tenant_b(), change)).unwrap();
-    // The log time follows step by step.
+    // Log time catches up only in steps.
     world.wall_ms += 30 * DAY_MS - 1;
     world.b(new_file("dir/before", 31)).unwrap();
     world.wall_ms += 1;
@@ -592,12 +592,12 @@ fn guests_hear_nothing_of_what_is_elsewhere_in_the_tree() {
             other => panic!("{other:?}"),
         }
     };
-    // Where a directory went that was here.
+    // The new path of a renamed directory.
     world.a(rename("dir/sub/", "secret/", 1)).unwrap();
     let (code_of, text) = refusal(&mut world, new_file("dir/sub/new", 41));
     assert_eq!(code_of, ErrorCode::Overloaded);
     assert!(!text.contains("secret"), "{text}");
-    // How much there is.
+    // The tenant's usage.
     let quota = Quota { hard_objects: Some(4), ..Quota::default() };
     world.act(change(Change::SetQuota { tenant: id(1), quota })).unwrap();
     let (code_of, text) = refusal(&mut world, new_file("dir/new", 42));
@@ -609,7 +609,7 @@ fn guests_hear_nothing_of_what_is_elsewhere_in_the_tree() {
         Err(Refusal::Failure(failure)) => assert_eq!(failure.message, text),
         other => panic!("{other:?}"),
     }
-    // Who else is let in above what they own.
+    // Grants above the directory that the guest owns.
     world.a(grant("", Grantee::Everybody, Relation::VIEWER)).unwrap();
     let shown = |caller| {
         let (grants, _) = list(&world.rows, caller, &WhichGrants::At("dir/one".into())).unwrap();

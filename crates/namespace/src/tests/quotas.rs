@@ -1,4 +1,4 @@
-//! What a tenant may use: refused before bytes move where it is known, and exactly in the commit.
+//! Tests of quotas: the early check before bytes are uploaded, and the exact check in the commit.
 
 use super::*;
 
@@ -18,7 +18,7 @@ impl World {
         self.act(Action::AddReferences(AddReferences { manifest, first_number: first, first_offset, chunks }))
     }
 
-    /// What a put would be told before its bytes move.
+    /// The result of the early check for a put of `size` bytes.
     pub(super) fn may_come(&self, path: &str, size: u64) -> Result<(), ErrorCode> {
         match query::check_put(
             &self.rows,
@@ -41,18 +41,18 @@ fn a_hard_limit_holds_to_the_byte() {
     world.put("a", with_copy(1, 1)).unwrap();
     assert_eq!(world.may_come("b", 103), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("b", with_copy(3, 3)), Err(ErrorCode::QuotaExceeded));
-    // What is shared on disk counts all the same.
+    // Deduplicated content still counts.
     assert_eq!((world.may_come("b", 102), world.put("b", with_copy(2, 2)).map(drop)), (Ok(()), Ok(())));
     assert_eq!(world.put("c", without_copy(1)), Err(ErrorCode::QuotaExceeded));
     world.put("empty", NewContent::Empty).unwrap();
-    // A file makes room for the one that replaces it.
+    // A replaced file's size is credited to its replacement.
     assert_eq!(world.may_come("b", 102), Ok(()));
     world.put("b", with_copy(0, 4)).unwrap();
     assert_eq!(world.put("b", with_copy(3, 5)), Err(ErrorCode::QuotaExceeded));
     world.act(delete("a", false)).unwrap();
     world.put("c", with_copy(3, 6)).unwrap();
 
-    // A lower limit takes nothing away, and refuses only what adds.
+    // Lowering the limit deletes nothing, and refuses only changes that add usage.
     world.act(limit(bytes(10))).unwrap();
     world.put("c", without_copy(0)).unwrap();
     assert_eq!(world.put("c", with_copy(1, 7)), Err(ErrorCode::QuotaExceeded));
@@ -73,13 +73,13 @@ fn uploads_count_while_they_run() {
     assert_eq!(world.put("b", with_copy(0, 2)), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.add(0x100, 2, 0), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.add(0x200, 0, 0), Err(ErrorCode::QuotaExceeded));
-    // Published, the bytes are the file's.
+    // Once the manifest is published, its bytes count as the file's.
     let (id, chunks) = (ManifestId::from_random(0x100), [chunk(0), chunk(0)]);
     let root = hay_common::manifest::content_hash(&chunks);
     world.put("large", NewContent::Manifest { id, root, chunk_count: 2, size: 200 }).unwrap();
     assert_eq!(world.may_come("b", 30), Err(ErrorCode::QuotaExceeded));
     world.act(delete("large", false)).unwrap();
-    // Given up, or forgotten, they make room again.
+    // Abandoned and expired uploads release their quota.
     world.add(0x300, 0, 0).unwrap();
     world.add(0x400, 0, 0).unwrap();
     assert_eq!(world.may_come("b", 100), Err(ErrorCode::QuotaExceeded));
@@ -91,14 +91,15 @@ fn uploads_count_while_they_run() {
     assert_eq!(world.may_come("b", 200), Ok(()));
 }
 
-/// A copy of a large file costs its client nothing, and a sum that overflows would stop every filer at the same command for ever.
+/// Copying a large file costs the client nothing, and an overflowing total would permanently stop every filer
+/// at the same command.
 #[test]
 fn a_tenant_without_a_limit_has_no_more_bytes_than_can_be_counted() {
     let (taken, refused) = (Ok(()), Err(ErrorCode::QuotaExceeded));
     for (version, had, expected) in [
         (4, u64::MAX - 150, taken),
         (5, TENANT_BYTES_MAX - 150, taken),
-        // It came that far before.
+        // The tenant reached this total under an older version.
         (5, u64::MAX - 150, refused),
     ] {
         let mut world = World::new();
@@ -115,7 +116,7 @@ fn a_tenant_without_a_limit_has_no_more_bytes_than_can_be_counted() {
             (delete("b", false), taken),
             (Action::PutFile(put("d", without_copy(1))), expected),
         ] {
-            // Without an audit: nobody has the files that were counted.
+            // Skip the consistency check, because the counted files do not exist.
             let command = world.command(action);
             let done = world.send(&command).map(drop);
             assert_eq!(done, expected, "version {version}, {had} bytes: {:?}", command.action);
@@ -127,13 +128,13 @@ fn objects(hard: u64) -> Quota {
     Quota { hard_objects: Some(hard), ..Quota::default() }
 }
 
-/// Before, a tenant could make empty directories without end.
+/// Otherwise a tenant could create empty directories without limit.
 #[test]
 fn directories_count_as_files_do() {
     let mut world = World::new();
     world.act(limit(objects(4))).unwrap();
     world.mkdir("a/b/", false).unwrap();
-    // The directories above count with what is made: three are too many, and none of them is left behind.
+    // New parents count too. Three objects exceed the limit, and none of them is left behind.
     assert_eq!(world.mkdir("c/d/e/", false), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.may_come("c/d/e", 0), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("c/d/e", NewContent::Empty), Err(ErrorCode::QuotaExceeded));
@@ -143,7 +144,7 @@ fn directories_count_as_files_do() {
     assert_eq!(world.mkdir("e/", false), Err(ErrorCode::QuotaExceeded));
     world.mkdir("a/", true).unwrap();
 
-    // Another name adds nothing but the directories above it.
+    // A rename adds only the parents of the new path.
     let rename = |from: &str, to: &str| {
         Action::Rename(Rename {
             from: from.to_owned(),

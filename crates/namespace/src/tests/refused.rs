@@ -1,4 +1,5 @@
-//! What came with uploads that were refused, or broke off: it takes room, and no file has it.
+//! Tests of the accounting for refused and interrupted uploads, whose bytes occupy space but belong to no
+//! file.
 
 use super::quotas::{bytes, limit};
 use super::tenants::{change, id, token};
@@ -17,7 +18,7 @@ impl World {
         Some(RefusedRow::decode(row).unwrap().sum())
     }
 
-    /// What a gateway is told before it stores a chunk.
+    /// The result of the check that a gateway makes before storing a chunk.
     fn may_store(&self, path: &str, bytes: u64, replaces: bool) -> Result<(), ErrorCode> {
         match may_come(&self.rows, (&TOKEN).into(), Some(path), Coming { bytes, replaces }) {
             Ok(()) => Ok(()),
@@ -36,7 +37,7 @@ fn what_came_to_nothing_counts_beside_the_quota_for_a_while() {
     world.act(limit(bytes(1_000))).unwrap();
     world.put("a", NewContent::Empty).unwrap();
     assert_eq!(world.put("a/below", with_copy(1, 100)), Err(ErrorCode::NotDirectory));
-    // A list that came to its end, and was refused then.
+    // A complete manifest whose commit was refused.
     let manifest = ManifestId::from_random(5);
     let chunks = vec![ChunkRef { chunk: chunk(2), new_copy: Some(copy(200)) }];
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
@@ -86,7 +87,7 @@ fn what_the_commit_would_refuse_is_not_stored() {
     assert_eq!(world.may_store("b", u64::MAX, false), Ok(()));
 }
 
-/// Else any guest could have the uploads of those refused who let him in.
+/// Otherwise any restricted caller could block the uploads of the tenant that granted it access.
 #[test]
 fn what_a_guest_sends_in_vain_counts_for_his_own_tenant() {
     let mut world = World::with_two();

@@ -1,4 +1,4 @@
-//! Other names: what they may be, and that nobody ever sees half of a rename.
+//! Tests of renames: valid targets, and atomicity.
 
 use super::*;
 use crate::moves::{Lens, next_under_way, pending};
@@ -16,7 +16,7 @@ fn rename(from: &str, to: &str) -> Rename {
     }
 }
 
-/// As [`rename`], of a directory that is too large for one commit.
+/// Like [`rename`], for a directory that is too large for one commit.
 fn large(from: &str, to: &str) -> Rename {
     Rename { at_once: 2, ..rename(from, to) }
 }
@@ -106,7 +106,7 @@ fn what_may_be_renamed_to_what() {
         "g",
     ];
     assert_eq!(world.all(), all);
-    // What was replaced is gone with its references.
+    // The replaced file's references were dropped.
     assert_eq!(world.counters().references, 4);
 }
 
@@ -156,7 +156,7 @@ fn a_directory_is_worked_with_while_it_is_moved() {
     world.put_all(&["a/1", "a/3", "a/5", "a/7"]);
     world.renamed(large("a/", "b/")).unwrap();
     world.carry(3);
-    // Before and behind what was carried over.
+    // Change paths on both sides of the rename's cursor.
     world.put_all(&["b/0", "b/4", "b/7", "b/new/x"]);
     world.act(delete("b/1", false)).unwrap();
     world.act(delete("b/5", false)).unwrap();
@@ -165,7 +165,7 @@ fn a_directory_is_worked_with_while_it_is_moved() {
     let all = ["b/", "b/0", "b/1/", "b/1/x", "b/2", "b/3", "b/4"];
     assert_eq!(world.all(), all);
 
-    // Its old name, and what overlaps it, has to wait.
+    // Requests for the old name, and overlapping renames, must wait.
     assert_eq!(world.put("a/1", NewContent::Empty), Err(ErrorCode::Overloaded));
     assert_eq!(world.mkdir("a/", true), Err(ErrorCode::Overloaded));
     assert_eq!(world.renamed(rename("b/2", "a/2")), Err(ErrorCode::Overloaded));
@@ -213,7 +213,7 @@ fn nothing_is_brought_to_where_rows_still_wait() {
     assert_eq!(world.all(), ["p/", "p/a/", "p/a/1", "q/", "q/1", "q/2", "q/3", "r/"]);
 }
 
-/// Before, all of one tenant came before any of the next.
+/// Otherwise one tenant's renames would all finish before the next tenant's begin.
 #[test]
 fn tenants_take_turns_with_what_is_carried_over() {
     let mut rows = MemoryRows::new();
@@ -276,12 +276,12 @@ fn no_path_gets_too_long_by_a_rename() {
         assert_eq!(world.renamed(make("deep/", "x/y/z/")), Err(ErrorCode::InvalidPath));
         assert_eq!(world.renamed(make("long/", &longer)), Err(ErrorCode::InvalidPath));
     }
-    // Others of the tenant are no hindrance.
+    // Long paths elsewhere in the tenant's tree do not block a rename.
     world.renamed(large("small/", &longer)).unwrap();
     world.renamed(large("deep/", "x/deep/")).unwrap();
 }
 
-/// Any walk through a lens sees what one over rows under their own names does.
+/// Every scan through the pending-rename overlay equals the same scan over fully moved rows.
 #[test]
 fn walks_through_a_lens_are_walks() {
     let mut world = World::new();
@@ -328,7 +328,7 @@ fn walks_through_a_lens_are_walks() {
     }
 }
 
-/// It takes several commands, and between two of them the directory gets another name, and another one its own.
+/// Between two steps of the delete, the directory is renamed and another takes its old name.
 #[test]
 fn a_recursive_delete_goes_on_with_the_directory_that_it_began_with() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Secrets of keys: until when they are good, and what is left of them.
+//! Tests of key secrets: expiry, rotation and cleanup.
 
 use super::tenants::{code, revoke};
 use super::*;
@@ -15,7 +15,7 @@ fn rotate(name: &str, n: u8, overlap_ms: u64) -> Change {
     Change::RotateKey { tenant: of(1), name: name.to_owned(), secret: secret(n), overlap_ms }
 }
 
-/// Whether each card is good now.
+/// Whether each of these tokens is currently valid.
 fn good<const N: usize>(market: &Market<'_>, cards: [u8; N]) -> [bool; N] {
     let rows_at = |n: u8| {
         view(market.engine, |rows| {
@@ -44,18 +44,19 @@ fn an_old_secret_is_good_until_the_overlap_is_over() {
     assert_eq!(good(&market, [1, 2]), [true, true]);
     market.stores(card(1), "f", 1).unwrap();
     market.stores(card(2), "g", 2).unwrap();
-    // The answer was lost and nobody knows the second one: the first is good for as long as it was to be.
+    // The reply was lost, so the second secret is unknown. Rotating again leaves the first one's expiry
+    // unchanged.
     market.wall_ms += HOUR_MS / 2;
     market.people(TOKEN, rotate("card 1", 3, HOUR_MS)).unwrap();
     assert_eq!(good(&market, [1, 2, 3]), [true; 3]);
     market.wall_ms += HOUR_MS / 2 - 1;
     assert_eq!(good(&market, [1, 2, 3]), [true; 3]);
     market.wall_ms += 1;
-    // The log time is far behind, and a command is refused all the same.
+    // Log time lags far behind, but the command is still refused.
     assert_eq!(good(&market, [1, 2, 3]), [false, true, true]);
     assert_eq!(market.stores(card(1), "h", 3), Err(ErrorCode::Unauthenticated));
 
-    // Somebody else knows it: nothing from before is good any more.
+    // After a leak, an overlap of 0 invalidates all previous secrets.
     market.people(TOKEN, rotate("card 1", 4, 0)).unwrap();
     assert_eq!(good(&market, [1, 2, 3, 4]), [false, false, false, true]);
     assert_eq!(dump(market.engine).range(keys::all(Family::AccessKey)).count(), 1);
@@ -101,15 +102,15 @@ fn secrets_are_rotated_by_whoever_may_make_them() {
     ] {
         assert_eq!(market.people(by, rotate(name, 4, HOUR_MS)), expected, "{name}");
     }
-    // What a user is stands in all of them.
+    // The user's role is updated in the token rows of all secrets.
     assert!(market.sees(card(3), 1, "").is_err() && market.sees(card(4), 1, "").is_err());
     market.people(TOKEN, set_role("ann", Role::Manager)).unwrap();
     assert!(market.sees(card(3), 1, "").is_ok() && market.sees(card(4), 1, "").is_ok());
-    // One from before secrets had ids gets one.
+    // A key that predates access key ids gets one by rotation.
     market.people(TOKEN, rotate("key", 5, HOUR_MS)).unwrap();
     assert_eq!(market.people(TOKEN, rotate("key", 5, HOUR_MS)), Err(ErrorCode::AlreadyExists));
     assert!(good(&market, [5])[0] && market.sees(own(1), 1, "").is_ok());
-    // A secret that is replaced again and again leaves only so many.
+    // Repeated rotation keeps only a limited number of previous secrets.
     for n in 10..13 {
         market.people(TOKEN, rotate("key", n, HOUR_MS)).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Shares between tenants: who may import what, how often, and what is left when somebody goes.
+//! Tests of shares: who may import, how often, and what remains after a tenant is deleted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ fn a_reference_opens_what_it_says_and_no_more() {
     ] {
         assert_eq!(market.import(2, 1, target), Err(refused), "{target:?}");
     }
-    // What was refused did not count.
+    // Refused imports did not count against the limit.
     assert_eq!(market.import(2, 1, "a"), Ok((one_file(101), false)));
     assert_eq!(market.import(3, 1, "a/"), Ok((one_file(101), false)));
     assert_eq!(market.import(3, 1, "b"), Err(ErrorCode::ShareEnded));
@@ -74,7 +74,7 @@ fn a_reference_opens_what_it_says_and_no_more() {
 
     assert_eq!(market.import(2, 3, "c"), Err(ErrorCode::Forbidden));
     assert_eq!(market.import(3, 3, "c"), Ok((one_file(101), false)));
-    // A name that nobody had lets nobody in who takes it later.
+    // A recipient name that was unknown does not admit a tenant that takes it later.
     let (name, tenant) = ("nobody".to_owned(), of(4));
     market.administer(Change::CreateTenant { name, tenant, root: EntryId::from_random(4) }).unwrap();
     let (name, principal) = ("key".to_owned(), PrincipalId::from_random(4));
@@ -82,7 +82,7 @@ fn a_reference_opens_what_it_says_and_no_more() {
     market.administer(Change::CreateKey { tenant, name, principal, token, access }).unwrap();
     assert_eq!(market.import(4, 3, "c"), Err(ErrorCode::Forbidden));
 
-    // Nobody gives on what can be taken back from him.
+    // A revocable file cannot be shared onward.
     assert_eq!(market.share(2, share_of("a", 9)), Err(ErrorCode::Forbidden));
     let caller = Caller { token: TokenHash([101; 32]), tree: None };
     let page = |after, limit| {
@@ -93,7 +93,8 @@ fn a_reference_opens_what_it_says_and_no_more() {
     assert_eq!(page(Some(share_id(2)), 2), (vec![(share_id(3), 1)], false));
 }
 
-/// The log time follows the clock step by step, and may be weeks behind it: after all filers stood still, or were brought back from a backup.
+/// Log time follows the clock in steps, and can lag by weeks after downtime of all filers or a restore from
+/// backup.
 #[test]
 fn a_reference_that_has_expired_does_not_hold_again_after_a_standstill() {
     let mut rows = MemoryRows::new();
@@ -107,7 +108,7 @@ fn a_reference_that_has_expired_does_not_hold_again_after_a_standstill() {
     assert_eq!(market.import(2, 1, "b"), Err(ErrorCode::ShareEnded));
 }
 
-/// All of them are looked at for each that is made, while everybody waits.
+/// Creating a share scans all of the tenant's shares while other commands wait.
 #[test]
 fn shares_that_name_many_tenants_are_fewer() {
     let mut world = World::new();
@@ -152,7 +153,7 @@ fn wrong_passwords_are_counted() {
         assert_eq!(attempt(1, Some(76), "a"), Err(ErrorCode::Forbidden));
     }
     assert_eq!(attempt(1, Some(77), "a"), Ok(one_file(101)), "the last try");
-    // In a row: the right one begins a new count.
+    // Only consecutive failures count: the right password resets the counter.
     assert_eq!(attempt(1, Some(76), "b"), Err(ErrorCode::Forbidden));
     assert_eq!(attempt(1, Some(77), "b"), Ok(one_file(101)));
     for _ in 0..SHARE_WRONG_PASSWORDS_MAX {
@@ -161,7 +162,7 @@ fn wrong_passwords_are_counted() {
     assert_eq!(attempt(2, Some(77), "c"), Err(ErrorCode::Forbidden), "too late");
 }
 
-/// A folder with files of all kinds, some of them with more chunks than one command brings.
+/// A directory with files of all kinds, including one with more chunks than one command imports.
 fn a_folder(market: &mut Market<'_>) {
     market.put(1, "d/empty", NewContent::Empty);
     market.put_large(1, "d/large", &(1..=150).collect::<Vec<_>>());
@@ -185,7 +186,7 @@ fn a_large_import_comes_in_pieces_and_goes_on_where_it_stood() {
         steps += 1;
         match market.go_on(3, import, 1).unwrap() {
             (sums, false) => break sums,
-            // What is there is whole.
+            // Only complete files are visible.
             (sums, true) => assert_eq!(
                 market.lists(3).iter().filter(|(path, ..)| !path.ends_with('/')).count(),
                 sums.files as usize
@@ -195,11 +196,12 @@ fn a_large_import_comes_in_pieces_and_goes_on_where_it_stood() {
     assert_eq!((came, steps > 6), (whole, true));
     assert_eq!(market.lists(3), market.lists(2));
     assert_eq!(market.reads(3, "all/large"), market.reads(2, "all/large"));
-    // Whoever did not hear the end asks again; nobody else has it.
+    // A client that missed the last reply can ask again. Other tenants cannot see the import.
     assert_eq!(market.go_on(3, import, 1), Ok((whole, false)));
     assert_eq!(market.go_on(2, import, 1), Err(ErrorCode::NotFound));
 
-    // The owner goes on working: each file is taken as it is when its turn comes.
+    // The owner keeps making changes. Each file is imported in the state that it has when the import reaches
+    // it.
     let (import, _, _) = market.import_by(3, 1, "later", (None, 2)).unwrap();
     market.go_on(3, import, 1).unwrap();
     market.put_large(1, "d/large", &(10..=100).collect::<Vec<_>>());
@@ -213,7 +215,7 @@ fn a_large_import_comes_in_pieces_and_goes_on_where_it_stood() {
     assert_eq!(market.reads(3, "later/large"), market.reads(1, "d/large"));
     assert_eq!(market.reads(3, "later/sub/two").unwrap(), market.reads(3, "all/sub/one").unwrap());
 
-    // Revoked in the middle: nothing more comes, and what came is taken back.
+    // A revocation midway stops the import and revokes the files imported so far.
     let (import, _, _) = market.import_by(3, 1, "never", (None, 2)).unwrap();
     market.revoke(1, 1).unwrap();
     assert_eq!(market.go_on(3, import, 1), Err(ErrorCode::ShareWithdrawn));
@@ -230,7 +232,7 @@ fn what_takes_the_place_of_a_shared_folder_does_not_come_with_an_import_of_it() 
     market.share(1, share_of("d/", 1)).unwrap();
     let (import, sums, more) = market.import_by(2, 1, "in", (None, 2)).unwrap();
     assert_eq!((sums.files, more), (1, true));
-    // Another folder of the same name, which nobody has shared.
+    // A new directory with the same name, which is not shared.
     market.act(1, delete("d/", true)).unwrap();
     let (entry_id, directory_seed) = (EntryId::from_random(0x5000), 0x6000);
     let secret = PutFile { entry_id, directory_seed, ..put("d/b", with_copy(3, 102)) };
@@ -270,7 +272,7 @@ fn who_is_deleted_leaves_others_what_they_have() {
         market.import(n, 1, "in").unwrap();
         market.import(n, 2, "kept").unwrap();
     }
-    // What was made to stay is the importer's for good, to share as well.
+    // Files imported with `keep` belong to the importer permanently, and can be shared onward.
     market.share(2, share_of("kept", 3)).unwrap();
     market.revoke(1, 2).unwrap();
     assert!(market.reads(2, "kept").is_ok());
@@ -282,9 +284,9 @@ fn who_is_deleted_leaves_others_what_they_have() {
     market.sweep();
     assert_eq!(market.reads(2, "in/large"), Ok(large));
     assert!(market.reads(2, "kept").is_ok() && market.reads(2, "in/sub/one").is_ok());
-    // 150 chunks, two small files of the folder and the one that stays.
+    // 150 chunks, two small files from the directory, and the kept file.
     assert_eq!(market.counters().references, 153);
-    // But for what is told of them, and from whom others have what they have.
+    // Nothing remains of the deleted tenants except audit records, usage records and the index of imports.
     let told = [Family::AuditChain, Family::AuditRecord, Family::AuditExpiry, Family::UsageDay];
     let told = [&told[..], &[Family::SharedContent]].concat();
     let left = dump(market.engine).into_keys().find(|key| {
@@ -294,8 +296,8 @@ fn who_is_deleted_leaves_others_what_they_have() {
     assert_eq!(left, None, "something is left of them");
 }
 
-/// Tenants store, remove, share, link, import, withdraw and go in any order, while copies are joined and garbage is collected: each reads what it
-/// should, every count is exact, and at the end what somebody has is all that is left.
+/// Tenants store, remove, share, link, import, revoke and are deleted in random order, with merges and
+/// garbage collection. Reads and counts must be exact, and only referenced data may remain at the end.
 #[test]
 fn random_shares_agree_with_a_reference() {
     for seed in 0..12 {
@@ -304,7 +306,7 @@ fn random_shares_agree_with_a_reference() {
     }
 }
 
-/// Rows that are far away: each question takes its time, and what was heard is known.
+/// Simulates a remote database: counts round trips, and caches the rows already fetched.
 struct Asked<'r> {
     rows: &'r MemoryRows,
     known: RefCell<BTreeSet<Key>>,
@@ -337,7 +339,7 @@ impl Rows for Asked<'_> {
     }
 }
 
-/// An engine over them, which says how many questions the last command took.
+/// An engine that reports the round trips of the last command.
 #[derive(Default)]
 struct Far {
     rows: MemoryRows,
@@ -361,7 +363,7 @@ impl Engine for Far {
     fn restart(&mut self, _crash: bool) {}
 }
 
-/// Everybody's commands wait for an import where filers share a database.
+/// On PostgreSQL, all other commands wait for an import.
 #[test]
 fn an_import_asks_no_more_often_however_many_files_come() {
     let questions = |files: u64| {

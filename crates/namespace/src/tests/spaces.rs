@@ -1,4 +1,4 @@
-//! Shared namespaces: who makes them, who belongs to them, and what becomes of their mounts.
+//! Tests of shared namespaces: creation, membership and mounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ fn rename(from: &str, to: &str, replace: bool) -> Action {
     })
 }
 
-/// A space `c` of tenant 1, to which 2 belongs as an editor.
+/// A shared namespace `c` owned by tenant 1, with tenant 2 as an editor.
 fn two(rows: &mut MemoryRows) -> Market<'_> {
     let mut market = Market::open(rows, 3);
     market.act(1, create("c", of(SPACE), &[(2, EDITOR)], 1)).unwrap();
@@ -74,7 +74,8 @@ fn names_that_are_taken_are_refused_whoever_has_them() {
     market.put(3, "shared/dir/f", NewContent::Empty);
     for name in ["mine", "dir"] {
         assert_eq!(market.act(3, create(name, of(201), &[], 5)), Err(ErrorCode::AlreadyExists), "{name}");
-        // An administrator hears whose tree is in the way; whoever only asks does not look there.
+        // Adding a member as an administrator reports the conflict. An invitation does not inspect the
+        // invitee's tree.
         let all = [(1, None), (3, None)];
         assert_eq!(market.by(TOKEN, create(name, of(201), &all, 5)), Err(ErrorCode::AlreadyExists));
         let id = of(if name == "dir" { 202 } else { 203 });
@@ -100,11 +101,11 @@ fn one_tenant_can_not_fill_up_what_others_may_ask() {
     assert_eq!(market.act(1, one_more(&[(2, None)])), Err(ErrorCode::TooLarge));
     market.act(1, one_more(&[])).unwrap();
     assert_eq!(market.act(1, admit("more", 2, None, 98)), Err(ErrorCode::TooLarge));
-    // Others are heard as ever, and so is an administrator.
+    // Other tenants can still invite, and an administrator can still add the member.
     market.act(3, create("wanted", of(98), &[(2, None)], 97)).unwrap();
     market.by(TOKEN, admit("more", 2, None, 96)).unwrap();
     market.act(2, join("wanted", 95)).unwrap();
-    // What was answered counts no more, one way or the other.
+    // Accepted and declined invitations no longer count.
     market.act(1, create("last", of(97), &[], 94)).unwrap();
     for answer in [join("s0", 93), leave("s1")] {
         market.act(2, answer).unwrap();
@@ -128,7 +129,7 @@ fn only_owners_and_administrators_say_who_belongs() {
     market.act(1, leave("c")).unwrap();
     market.act(2, admit("c", 1, None, 6)).unwrap();
     assert_eq!(market.finds(1, 1, "shared/c/"), Err(ErrorCode::NotFound), "it is asked, as anybody");
-    // What an administrator says holds at once.
+    // An administrator adds a member immediately.
     market.by(TOKEN, admit("c", 3, None, 7)).unwrap();
     assert_eq!(market.finds(3, 3, "shared/c/"), Ok(0));
 
@@ -149,7 +150,7 @@ fn only_owners_and_administrators_say_who_belongs() {
     };
     let one = |name: &str, relation| (name.to_owned(), relation);
     assert_eq!(members(&market), [one("t1", Relation::VIEWER), one("t2", Relation::OWNER)].into());
-    // When its owner is gone it stays for the others, and administrators say who owns it.
+    // If its owner is deleted, the namespace remains, and an administrator picks a new owner.
     market.act(1, join("c", 8)).unwrap();
     market.administer(Change::DeleteTenant { tenant: of(2) }).unwrap();
     assert_eq!(members(&market), [one("t1", Relation::VIEWER)].into());
@@ -173,7 +174,7 @@ fn a_space_is_no_way_around_a_quota() {
         market.administer(Change::SetQuota { tenant: of(1), quota }).unwrap();
         assert_eq!(market.act(1, create("c", of(SPACE), &[], 1)), Err(ErrorCode::Forbidden));
     }
-    // An administrator makes it, and says what it may hold.
+    // An administrator can create it, and would set its quota.
     market.by(TOKEN, create("c", of(SPACE), &[(1, EDITOR)], 1)).unwrap();
     market.act_in(1, SPACE, file("f", 20)).unwrap();
     let many = vec![(1, None); SPACE_MEMBERS_MAX + 1];
@@ -203,7 +204,7 @@ fn a_space_is_no_tenant() {
     assert_eq!(market.act(1, grant("", SPACE, Relation::VIEWER)), Err(ErrorCode::NotFound));
     let sums = view(market.engine, |rows| query::sums(rows).unwrap());
     assert!(sums.tenants.iter().all(|(_, name, _)| !name.contains('/')), "{:?}", sums.tenants);
-    // Nothing leaves it by a reference, and no link stands in it.
+    // A namespace cannot be shared by reference, and contains no links.
     market.act_in(2, SPACE, file("f", 20)).unwrap();
     let sharing = Sharing { change: SharingChange::Create(share_of("f", 1)), idempotency: None };
     let command = ClientCommand { token: TOKEN, ..market.command(Action::Sharing(sharing)) };
@@ -213,7 +214,7 @@ fn a_space_is_no_tenant() {
     }
     market.put(2, "own", NewContent::Empty);
     assert_eq!(market.act_in(2, SPACE, link(2, "own", "l", 21)), Err(ErrorCode::InvalidArgument));
-    // A member may have a link to something in it, which closes when he leaves.
+    // A member may link into the namespace. The link closes when the member leaves.
     market.act(2, link(SPACE, "f", "named", 22)).unwrap();
     assert_eq!(market.finds(2, 2, "named"), Ok(120));
     market.act(2, leave("c")).unwrap();
@@ -243,7 +244,7 @@ fn a_mount_comes_and_goes_with_the_membership_alone() {
     market.act(2, delete("shared/own", false)).unwrap();
     market.act(2, leave("c")).unwrap();
     market.act(2, delete("shared/", true)).unwrap();
-    // In it all is as in any tree.
+    // Inside the namespace, renames and deletes work as in any tree.
     market.act_in(1, SPACE, rename("d/", "e/", false)).unwrap();
     market.act_in(1, SPACE, delete("e/", true)).unwrap();
     assert_eq!(market.finds(1, 1, "shared/c/e/f"), Err(ErrorCode::NotFound));
@@ -266,7 +267,7 @@ fn whoever_is_put_out_has_a_closed_mount_until_he_removes_it_or_joins_again() {
         market.act(1, dismiss("c", 2)).unwrap();
         assert_eq!(market.finds(2, 2, "shared/c/f"), Err(ErrorCode::LinkRevoked));
         assert_eq!(market.act(2, file("shared/c/new", 21)), Err(ErrorCode::IsLink));
-        // It opens again.
+        // Rejoining reopens the mount.
         market.by(TOKEN, admit("c", 2, None, nth)).unwrap();
         assert_eq!(market.finds(2, 2, "shared/c/f"), Ok(120));
         market.act(1, dismiss("c", 2)).unwrap();
@@ -276,17 +277,17 @@ fn whoever_is_put_out_has_a_closed_mount_until_he_removes_it_or_joins_again() {
         market.by(TOKEN, admit("c", 2, None, nth + 1)).unwrap();
         assert_eq!(market.finds(2, 2, "shared/c/f"), Ok(120));
     }
-    // What was renamed is a link to it, and can go.
+    // A renamed closed mount is an ordinary link, and can be deleted.
     for path in ["old", "older/c"] {
         market.act(2, delete(path, false)).unwrap();
     }
-    // Whoever is asked anew declines and is rid of it at once.
+    // Leaving after a new invitation declines it and removes the closed mount.
     market.act(1, dismiss("c", 2)).unwrap();
     market.act(1, admit("c", 2, None, 50)).unwrap();
     market.act(2, leave("c")).unwrap();
     assert!(is_free(&market) && market.act(2, join("c", 51)) == Err(ErrorCode::NotFound));
 
-    // Another of that name takes its place.
+    // A new namespace of the same name replaces the closed mount.
     market.by(TOKEN, admit("c", 2, None, 52)).unwrap();
     market.act(1, end("c")).unwrap();
     assert_eq!(market.finds(2, 2, "shared/c/f"), Err(ErrorCode::LinkDangling));
@@ -347,7 +348,7 @@ fn contents_of_a_space_are_kept_as_those_of_its_first_owner() {
     assert_eq!(kept(&market, SPACE), Encryption::None);
 }
 
-/// A user of tenant 2 with a key of his own.
+/// Adds a user to tenant 2, with its own key.
 fn with_user<'r>(rows: &'r mut MemoryRows) -> Market<'r> {
     let mut market = two(rows);
     let in_second = |change| Change::People { tenant: of(2), change };
@@ -409,19 +410,19 @@ fn users_do_there_what_both_their_tenant_and_its_members_let_them() {
         (Ok(()), Ok(122)),
         "folders pass down, as anywhere"
     );
-    // Never more than the tenant.
+    // A user never has more access than its tenant.
     market.act(1, admit("c", 2, Some(Relation::VIEWER), 5)).unwrap();
     assert_eq!((reads(&market), writes(&mut market, 23)), (Ok(122), Err(ErrorCode::Forbidden)));
-    // Others are not let in there, nor are users in the space itself.
+    // A grant on the mount cannot admit another tenant.
     assert_eq!(market.act(2, grant("shared/c", 3, Relation::VIEWER)), Err(ErrorCode::InvalidArgument));
     market.act(2, leave("c")).unwrap();
     assert_eq!(reads(&market), Err(ErrorCode::NotFound));
 }
 
-/// What a simple reference knows of a space.
+/// The reference model's view of a shared namespace.
 struct Known {
     id: TenantId,
-    /// What a tenant may do, and whether it has joined.
+    /// Each tenant's relation, and whether it has joined.
     members: BTreeMap<u8, (Relation, bool)>,
     has_file: bool,
 }
@@ -436,7 +437,8 @@ impl Known {
     }
 }
 
-/// Three tenants make, join, leave and end two spaces, and store and remove what is in their way, in any order.
+/// In random order, three tenants create, join, leave and delete two namespaces, and store and remove files
+/// at the mount paths.
 #[test]
 fn random_spaces_agree_with_a_reference() {
     const RELATIONS: [Relation; 3] = [Relation::OWNER, Relation::EDITOR, Relation::VIEWER];
@@ -448,7 +450,7 @@ fn random_spaces_agree_with_a_reference() {
         let mut market = Market::open(&mut rows, 3);
         let mut known: BTreeMap<&str, Known> = BTreeMap::new();
         let mut in_the_way: BTreeSet<(u8, &str)> = BTreeSet::new();
-        // Mounts of those who were put out.
+        // The closed mounts of expelled members.
         let mut closed: BTreeSet<(u8, &str)> = BTreeSet::new();
         for step in 100..400u64 {
             let (n, other) = (rng.random_range(1..=3), rng.random_range(1..=3));

@@ -1,4 +1,4 @@
-//! Contents that come with their bytes, on their way into volumes.
+//! Tests of staged contents and of packing them into volumes.
 
 use hay_common::model::Location;
 
@@ -10,13 +10,13 @@ impl World {
         self.act(Action::PutStaged(staged(path, n, copy)))
     }
 
-    /// How many are staged, and their bytes.
+    /// The number and bytes of the staged copies.
     fn staged(&self) -> (u64, u64) {
         let sums = staged_sums(&self.rows).unwrap();
         (sums.contents, sums.bytes)
     }
 
-    /// Needles as the packer stores them for all that is staged, with cookies from `cookie` on.
+    /// The needles that the packer would store for all staged copies, with cookies starting at `cookie`.
     pub(super) fn stored(&self, cookie: u128) -> Vec<Packed> {
         let oldest = oldest(&self.rows, 0, 100, 10_000).unwrap();
         let one = |(nth, (number, row)): (usize, (u64, StagedRow))| Packed {
@@ -35,7 +35,7 @@ impl World {
         done
     }
 
-    /// Where the first chunk of a file is, and whether its bytes came with it.
+    /// The location of a file's first chunk, and whether its bytes were returned inline.
     fn found(&self, path: &str) -> (Location, bool) {
         let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
         let (_, chunks) = query::resolve(&self.rows, &TOKEN, path, wanted).unwrap();
@@ -71,14 +71,15 @@ fn without_room_the_put_goes_on_as_if_no_bytes_had_come() {
     let answer = world.send(&first).unwrap();
     assert_eq!(world.act(full("b", 2, 101)), Err(ErrorCode::CopyGone));
     world.act(full("b", 1, 102)).unwrap();
-    // An answer that was lost is given again, also by a filer that takes no bytes any more.
+    // A retry gets the stored reply, even if the filer no longer stages bytes.
     assert_eq!(world.send(&first), Ok(answer));
     let Action::PutStaged(PutStaged { file, .. }) = first.action.clone() else { panic!() };
     assert_eq!(world.send(&ClientCommand { action: Action::PutFile(file), ..first }), Ok(answer));
     assert_eq!(world.staged(), (1, 50));
 }
 
-/// The filer takes no bytes, so the same put goes on with a copy in a volume, under the same number.
+/// The filer declines to stage the bytes, so the put is retried with a copy in a volume under the same
+/// sequence number.
 #[test]
 fn a_first_try_that_comes_after_its_successor_brings_nothing_back() {
     let mut world = World::new();
@@ -87,7 +88,7 @@ fn a_first_try_that_comes_after_its_successor_brings_nothing_back() {
     let next = ClientCommand { action: Action::PutFile(put("a", with_copy(1, 101))), ..refused.clone() };
     let answer = world.send(&next).unwrap();
     world.act(delete("a", false)).unwrap();
-    // Sent when there was room still, and held up somewhere.
+    // A delayed first attempt, sent while staging still had capacity.
     let late = ClientCommand { action: Action::PutStaged(staged("a", 1, 100)), ..refused };
     assert_eq!(world.send(&late), Ok(answer));
     assert_eq!(world.resolve("a", WantedChunks::default()), Err(ErrorCode::NotFound));
@@ -111,7 +112,7 @@ fn packed_copies_are_where_their_needles_are_and_other_needles_are_collected() {
         world.stage(&format!("f{n}"), n, 100 + u128::from(n)).unwrap();
     }
     let (first, second) = (world.stored(10), world.stored(20));
-    // While needles were stored one file went, and one copy was found damaged.
+    // While the needles were being stored, one file was deleted and one copy reported damaged.
     world.act(delete("f1", false)).unwrap();
     let report = Action::ReportDamaged { hash: chunk(2).hash, copy: CopyId::from_random(102) };
     world.act(report).unwrap();
@@ -120,7 +121,7 @@ fn packed_copies_are_where_their_needles_are_and_other_needles_are_collected() {
     assert_eq!(world.found("f3"), (first[2].copy.location, false));
     let damaged = CopyRow::decode(&world.rows[&keys::copy(&chunk(2).hash, first[1].copy.id)]).unwrap();
     assert_eq!((damaged.copy.state, damaged.copy.location), (CopyState::Damaged, first[1].copy.location));
-    // The same again changes nothing; what another packer stored is spare.
+    // Repeating the command changes nothing. Another packer's needles are queued for collection.
     assert_eq!(world.pack(&first), 0);
     assert_eq!(world.counters().delete_queue, 1);
     assert_eq!(world.pack(&second), 0);

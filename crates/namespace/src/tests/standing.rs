@@ -1,4 +1,4 @@
-//! Tenants that are suspended, and those that get another name.
+//! Tests of suspending and renaming tenants.
 
 use hay_permissions::Relation;
 
@@ -35,14 +35,14 @@ fn a_suspended_tenant_is_closed_to_all_but_administrators() {
     assert_eq!(market.people(card(1), suspend.clone()), Err(ErrorCode::Forbidden));
     let done = Ok(Answer::Tenant { id: of(1) });
     assert_eq!(market.administer(suspend.clone()), done);
-    // Said again it changes nothing.
+    // Repeating the command changes nothing.
     assert_eq!(market.administer(suspend), done);
     let refused = Err(ErrorCode::Forbidden);
     for token in [own(1), card(1)] {
         assert_eq!((market.sees(token, 1, "d/f"), market.sees(token, 2, "theirs")), (refused, refused));
         assert_eq!(market.stores(token, "new", 4), Err(ErrorCode::Forbidden));
     }
-    // One that it gets meanwhile opens nothing either, whether it is new or takes another's place.
+    // Secrets created during the suspension are refused too, whether new or rotated.
     market.administer(Change::MakeKey(key(2, None, Access::Read))).unwrap();
     let name = "card 1".to_owned();
     let rotate = Change::RotateKey { tenant: of(1), name, secret: secret(3), overlap_ms: 1_000 };
@@ -83,14 +83,14 @@ fn a_name_brings_nothing_with_it() {
     assert_eq!(market.people(own(1), rename(1, "new")), Err(ErrorCode::Forbidden));
     assert_eq!(market.administer(rename(1, "new")), Ok(Answer::Tenant { id: of(1) }));
     assert_eq!(market.administer(rename(1, "new")), Ok(Answer::Tenant { id: of(1) }));
-    // Another has the old name now.
+    // Another tenant takes the old name.
     market.administer(rename(3, "t1")).unwrap();
     assert_eq!((market.sees(own(1), 1, "f"), market.sees(own(1), 2, "g")), (Ok(101), Ok(102)));
     assert_eq!(market.sees(own(3), 2, "g"), Err(ErrorCode::NotFound));
     assert_eq!(market.sees(own(3), 3, "f"), Err(ErrorCode::NotFound));
     assert_eq!(market.import(3, 1, "in"), Err(ErrorCode::Forbidden));
     market.import(1, 1, "in").unwrap();
-    // What is granted to a name is granted to whoever has it now.
+    // A new grant by name goes to the name's current holder.
     market.act(1, permit("f", tenant_of_name("t1"), Relation::VIEWER)).unwrap();
     assert_eq!(market.sees(own(3), 1, "f"), Ok(101));
 }

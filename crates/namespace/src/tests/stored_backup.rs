@@ -1,4 +1,4 @@
-//! Backups whose parts stand in volumes.
+//! Tests of backups stored in volumes.
 
 use hay_common::backup::BackupPart;
 use hay_common::ids::BackupId;
@@ -20,7 +20,7 @@ fn begin(world: &mut World, n: u128) -> BackupId {
     id
 }
 
-/// Copies that are condemned after what is over was swept.
+/// Runs expiry, and returns the copies that are marked for deletion.
 fn swept(world: &mut World) -> Vec<CopyId> {
     while matches!(world.op(Op::Expire), Reply::Swept { more: true, .. }) {}
     world.counters();
@@ -46,7 +46,8 @@ fn parts_stay_as_long_as_their_backup_and_are_deleted_then() {
     world.op(Op::ReleaseBackup { id: first });
     assert_eq!(store(&mut world, first, 3, 104), 0, "it is not kept any more");
     let gone: Vec<CopyId> = [103, 100, 101, 102].map(CopyId::from_random).into();
-    // The other backup, which was begun before, keeps them no longer: nobody but a restore reads them.
+    // The other backup does not pin these parts, although it began before they were marked: only a restore
+    // reads them.
     let mut found = swept(&mut world);
     assert_eq!(swept(&mut world).len(), found.len(), "once");
     found.sort();
@@ -72,7 +73,7 @@ fn what_was_stored_long_ago_may_have_been_deleted_as_a_stray() {
     assert_eq!(store(&mut world, id, 1, 100), 0);
 }
 
-/// One content in some billion has a hash that begins like the name of a part.
+/// About one content in several billion has a hash with the same prefix as a backup part.
 #[test]
 fn a_content_that_is_called_like_a_part_stays() {
     let mut world = World::new();
@@ -86,7 +87,7 @@ fn a_content_that_is_called_like_a_part_stays() {
     assert_eq!(swept(&mut world), [CopyId::from_random(101)]);
 }
 
-/// More parts than one command takes.
+/// More parts than one command can process.
 #[test]
 fn many_parts_go_in_bounded_pieces() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Tenants and keys: who may what, and what is left when one ends.
+//! Tests of tenants and keys: authorisation, and cleanup after deletion.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub(super) fn end(tenant: TenantId) -> Action {
 }
 
 impl World {
-    /// As [`World::act`], by another token.
+    /// Like [`World::act`], with another token.
     pub(super) fn act_as(&mut self, token: TokenHash, action: Action) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token, ..self.command(action) };
         let result = self.send(&command);
@@ -46,7 +46,7 @@ impl World {
         result
     }
 
-    /// An administrator in the tree of another tenant.
+    /// Applies an action in another tenant's tree.
     pub(super) fn act_in(
         &mut self,
         token: TokenHash,
@@ -84,7 +84,7 @@ impl World {
         tenants(&self.rows, &TOKEN, &which).unwrap().0
     }
 
-    /// Everything that the background does, until nothing is left to do. Returns the commands that it took.
+    /// Runs the background cleanup until no work is left. Returns the number of rounds.
     pub(super) fn sweep(&mut self) -> usize {
         for count in 1.. {
             let drained = self.op(Op::Drain);
@@ -113,7 +113,7 @@ pub(super) fn code<T>(result: Result<T, Refusal>) -> Result<T, ErrorCode> {
 fn the_administrators_tenant_stays_also_where_its_key_has_no_name() {
     let mut world = World::with_two();
     assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
-    // As it was written before keys had names.
+    // Simulate metadata from before keys had names.
     let names = keys::tenant_keys(tenant());
     world.rows.retain(|key, _| !names.contains(key));
     assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
@@ -128,7 +128,7 @@ fn tenants_never_see_each_others_trees() {
     assert_eq!(world.reads(token(1), "f"), Ok(101));
     assert_eq!(world.reads(token(2), "f"), Ok(102));
     assert_eq!(world.reads(TOKEN, "f"), Err(ErrorCode::NotFound));
-    // Knowing what another has gives nothing of it.
+    // Knowing the hash of another tenant's content gives no access to it.
     let claim = put("g", without_copy(1));
     assert_eq!(world.act_as(token(2), Action::PutFile(claim)), Err(ErrorCode::CopyGone));
     world.act_as(token(2), delete("f", false)).unwrap();
@@ -156,7 +156,7 @@ fn only_an_administrator_changes_who_there_is_and_enters_other_trees() {
     assert_eq!(own[0].name, "a");
 
     let file = || Action::PutFile(put("f", with_copy(1, 100)));
-    // Whether there is such a tenant is told to nobody else.
+    // Only administrators learn whether a tenant exists.
     for tree in [id(2), id(7)] {
         assert_eq!(world.act_in(token(1), tree, file()), Err(ErrorCode::NotFound));
         assert_eq!(
@@ -203,7 +203,7 @@ fn keys_may_what_they_say_until_they_are_revoked() {
     assert_eq!(world.act_as(token(1), file()), Err(ErrorCode::Unauthenticated));
     assert_eq!(world.reads(token(1), "f"), Err(ErrorCode::Unauthenticated));
     assert_eq!(world.reads(token(3), "f"), Ok(101));
-    // Its name is free again, and the command that freed it acts once.
+    // The name is free again, and a retry of the revocation does not affect the new key.
     world.act(create_key(id(1), "first", 4, Access::Write)).unwrap();
     assert_eq!(world.send(&first), Ok(Answer::Done));
     assert_eq!(world.reads(token(4), "f"), Ok(101));
@@ -216,7 +216,7 @@ fn nobody_locks_himself_out() {
     assert!(keys.len() == 1 && keys[0].administrator && keys[0].name.starts_with("administrator-"));
     assert_eq!(world.act(revoke(tenant(), &keys[0].name)), Err(ErrorCode::PreconditionFailed));
     assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
-    // A second one, as `--new-token` makes it, may revoke the first.
+    // A second administrator key, as created by `--new-token`, can revoke the first.
     let Op::Bootstrap(first) = bootstrap().op else { panic!() };
     let second = Bootstrap { principal: PrincipalId::from_random(0x55), token: token(5), ..first };
     assert!(matches!(world.op(Op::Bootstrap(second)), Reply::Bootstrapped(Ok(_))));
@@ -277,12 +277,12 @@ fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
     assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(1)) }, ""), Err(ErrorCode::NotFound));
     let left = world.tenants(WhichTenants::Deleted);
     assert_eq!((left[0].name.as_str(), left[0].usage.files), ("a", files as u64));
-    // The name may be another's at once, under an id that was never used.
+    // The name can be reused immediately, but only with a new id.
     assert_eq!(world.act(create("a", 1)), Err(ErrorCode::InvalidArgument));
     world.act(create("a", 3)).unwrap();
     world.act(create_key(id(3), "first", 3, Access::Write)).unwrap();
     assert_eq!(world.reads(token(3), "d1/f1"), Err(ErrorCode::NotFound));
-    // Sent again the command does not reach the new one.
+    // A retry of the deletion does not affect the new tenant.
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
     assert_eq!(world.act(end(id(1))), Err(ErrorCode::NotFound));
 
@@ -296,14 +296,14 @@ fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
     assert_eq!(world.counters().references, 1);
 }
 
-/// What a simple reference knows of one tenant.
+/// The reference model's view of one tenant.
 #[derive(Default)]
 struct Known {
     id: u128,
     files: BTreeMap<String, u64>,
 }
 
-/// Tenants come and go, and what each sees is its own.
+/// Tenants are created and deleted at random, and each sees only its own files.
 #[test]
 fn random_tenants_never_mix() {
     for seed in 0..12 {
@@ -367,7 +367,7 @@ fn random_tenants_never_mix() {
     }
 }
 
-/// Who names a tenant by its name can't find its id again once it is gone.
+/// A client that deletes a tenant by name cannot resolve the same id again for a retry.
 #[test]
 fn a_repeated_request_hears_which_tenant_it_ended_whomever_it_names_now() {
     let mut world = World::with_two();

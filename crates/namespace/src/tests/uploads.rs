@@ -1,4 +1,4 @@
-//! Uploads that take several requests.
+//! Tests of resumable uploads.
 
 use hay_common::ids::UploadId;
 use hay_permissions::Relation;
@@ -73,7 +73,7 @@ fn what_an_upload_can_be() {
         (begin(5, "a", pieces(UPLOAD_PIECE_BYTES_MIN - 1), None), Err(ErrorCode::InvalidArgument)),
         (begin(6, "a", pieces(UPLOAD_PIECE_BYTES_MAX + 1), None), Err(ErrorCode::InvalidArgument)),
         (begin(7, "a", pieces(UPLOAD_PIECE_BYTES_MAX), Some(FILE_BYTES_MAX)), Ok(())),
-        // 1,048,576 chunks of 256 KiB, and a byte.
+        // Exactly 1,048,576 chunks of 256 KiB, and then one byte more.
         (begin(8, "a", PIECES, Some(1 << 38)), Ok(())),
         (begin(9, "a", PIECES, Some((1 << 38) + 1)), Err(ErrorCode::TooLarge)),
         (begin(10, "", PIECES, None), Err(ErrorCode::InvalidArgument)),
@@ -139,11 +139,12 @@ fn what_has_come_counts_against_the_quota_and_stays_when_that_is_full() {
     }
     assert_eq!(world.act(take(1, 2 * u64::from(PIECE), piece(2))), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("other", with_copy(1, 1)), Err(ErrorCode::QuotaExceeded));
-    // The same piece anew takes no more room, and what is there can be completed.
+    // Resending a piece needs no more quota, and the received data can still be completed.
     world.act(take(1, 0, piece(0))).unwrap();
     world.act(complete(1, "a", &[piece(0), piece(1)].concat())).unwrap();
     assert_eq!(world.resolve("a", WantedChunks::default()).unwrap().1, 2 * u64::from(PIECE));
-    // Also where the limit is lower by then: it counts already, as one chunk or as many.
+    // Completion also works after the limit was lowered, because the bytes already count, whether in one
+    // chunk or many.
     world.act(limit(None)).unwrap();
     world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
     world.act(take(2, 0, piece(5))).unwrap();
@@ -165,7 +166,7 @@ fn conditions_are_looked_at_when_it_begins_and_when_it_is_complete() {
     assert_eq!(world.begin_upload(creates(2, "a")), Err(ErrorCode::PreconditionFailed));
     assert_eq!(world.act(complete(1, "a", &cut(1, 9))), Err(ErrorCode::PreconditionFailed));
     assert_eq!(world.act(complete(1, "b", &cut(1, 9))), Err(ErrorCode::InvalidArgument), "another path");
-    // It stays, and the name may become free.
+    // The upload remains, and completes once the name is free.
     world.act(delete("a", false)).unwrap();
     world.act(complete(1, "a", &cut(1, 9))).unwrap();
 }
@@ -198,7 +199,7 @@ fn an_upload_is_its_principals_alone() {
     assert_eq!(world.send(&command), Err(ErrorCode::Forbidden));
 }
 
-/// Whose rights are over holds the room of the tenant no longer than that one likes.
+/// A caller that has lost access can hold the tenant's quota only until a manager aborts its uploads.
 #[test]
 fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
     let mut world = World::with_two();
@@ -224,7 +225,7 @@ fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
     world.act_in(b, tenant_id(1), begun).unwrap();
     world.act_in(b, tenant_id(1), take(1, 0, cut(1, PIECE.into()))).unwrap();
     world.act_as(a, permit("shut/", PermitChange::Revoke { relation: None })).unwrap();
-    // He may still store elsewhere in the tree.
+    // Further chunks are refused, although the guest may still write elsewhere in the tree.
     let more = take(1, PIECE.into(), cut(2, PIECE.into()));
     assert_eq!(world.act_in(b, tenant_id(1), more), Err(ErrorCode::NotFound));
 
@@ -244,7 +245,7 @@ fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
     assert_eq!(all(&world, a, None, None), Ok((Vec::new(), false)));
 }
 
-/// A million chunks of a byte would be a million rows.
+/// Otherwise a million one-byte chunks would take a million rows.
 #[test]
 fn only_the_last_chunk_is_short() {
     let mut world = World::new();
@@ -316,7 +317,7 @@ fn the_uploads_of_a_deleted_tenant_go_with_it() {
         principal: PrincipalId::from_random(13),
         token: other,
     }));
-    // No administrator's, or it could not be deleted.
+    // The key must not be an administrator's, or the tenant could not be deleted.
     let row = TokenRow::new(PrincipalId::from_random(13), tenant, Access::Write);
     world.rows.insert(keys::token(&other), row.encode());
     let keys_of_it: Vec<_> =

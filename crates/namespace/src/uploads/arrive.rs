@@ -1,4 +1,4 @@
-//! Chunks arrive: a piece of any number, or what goes on where the last one ended.
+//! Adds chunks to an upload, either as a numbered piece in any order or as a sequential continuation.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ use crate::{content, quota};
 
 const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
 
-/// Takes chunks. Their references are counted before those of what they replace are dropped.
+/// Adds chunks to an upload. Their references are added before those of any replaced chunks are dropped.
 pub(super) fn take(context: &mut Context<'_, '_>, place: &Place, wanted: &TakeChunks) -> Applied<Answer> {
     let mut row = open(context.batch, place)?;
     let before = quota::usage(context.batch, place.tenant)?;
@@ -74,16 +74,16 @@ fn bytes_of(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// What gave way to chunks that came.
+/// The chunks that the new ones replaced.
 #[derive(Default)]
 struct Gone {
     chunks: Vec<Chunk>,
-    /// Whether it was something else.
+    /// Whether they differed from the new chunks.
     is_other: bool,
 }
 
-/// Chunks that were gathered in a manifest while they came, with the references to them, and how the least secret of them is kept. The manifest
-/// is no more after this.
+/// Takes over the chunks of a temporary manifest with their references, and removes the manifest. Also
+/// returns their weakest encryption mode.
 fn gathered(
     context: &mut Context<'_, '_>,
     place: &Place,
@@ -112,13 +112,13 @@ fn gathered(
     Ok((chunks, kept))
 }
 
-/// Whether all chunks but the last are as large as chunks are.
+/// Whether all chunks but the last have the full size.
 fn is_cut_alike(chunks: &[Chunk]) -> bool {
     let Some((_, full)) = chunks.split_last() else { return false };
     full.iter().all(|chunk| u64::from(chunk.size) == CHUNK)
 }
 
-/// Puts a piece in its place, or in that of the one that is there.
+/// Stores a numbered piece, replacing any previous piece with that number.
 fn lay_piece(
     context: &mut Context<'_, '_>,
     place: &Place,
@@ -152,8 +152,8 @@ fn lay_piece(
     Ok(Gone { chunks: old.map(|old| old.chunks).unwrap_or_default(), is_other })
 }
 
-/// Refuses a piece where another than the last would have less bytes than a piece has: many small ones would take many rows, and next to nothing of the
-/// quota.
+/// Refuses a piece if any but the last would then be short. Many small pieces would take many rows while
+/// using almost no quota.
 fn only_the_last_is_short(
     context: &Context<'_, '_>,
     place: &Place,
@@ -176,8 +176,8 @@ fn only_the_last_is_short(
     Ok(())
 }
 
-/// Goes on behind `had` bytes. The last chunk of those may not be full, and then stands in a row of its own: as several small ones, until one
-/// takes the place of all.
+/// Continues a sequential upload that has `had` bytes. A partial last chunk is kept in its own row, as
+/// several small chunks, until one chunk replaces them all.
 fn go_on(
     context: &mut Context<'_, '_>,
     place: &Place,
@@ -232,7 +232,7 @@ fn write(context: &mut Context<'_, '_>, place: &Place, row: Option<(u32, RefsRow
     }
 }
 
-/// Adds to a chunk that is not full, and does not become so.
+/// Appends to a partial last chunk that remains partial.
 fn extend(
     context: &mut Context<'_, '_>,
     place: &Place,

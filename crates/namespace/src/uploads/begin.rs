@@ -1,4 +1,4 @@
-//! Uploads begin.
+//! Starts a resumable upload.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) fn begin(context: &mut Context<'_, '_>, place: &Place, wanted: &Begin
         return refuse(ErrorCode::InvalidArgument, format!("the id {} was used before", place.id));
     }
     check(wanted)?;
-    // A part has no path until others make a file of it.
+    // A part for later concatenation has no path.
     if wanted.file.path.is_empty() {
         quota::admit(context.batch, place.tenant, (None, 0), (wanted.size, Chunking::Fixed))?;
     } else {

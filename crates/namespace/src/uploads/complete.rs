@@ -1,4 +1,4 @@
-//! What has come becomes a file, in one commit.
+//! Completes an upload: its chunks become a file in one commit.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -31,7 +31,8 @@ pub(super) fn complete(
     Ok(answer)
 }
 
-/// The same with chunks that the same bytes were stored as since. What came is given up, and its references are dropped later.
+/// Completes an upload with rechunked content. The original chunks are discarded, and their references are
+/// dropped later.
 pub(super) fn complete_cut(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -39,7 +40,7 @@ pub(super) fn complete_cut(
 ) -> Applied<Answer> {
     let place = Place { tenant: who.tenant, principal: who.principal, id: wanted.upload };
     if let Some(done) = context.read::<UploadDoneRow>(&place.done())? {
-        // Two have stored it, and one copy is nobody's.
+        // Two gateways both stored the content, so this copy is not needed.
         if let NewContent::Chunk(chunk) = &wanted.content {
             let now = context.log_ms;
             content::spare(context, chunk, now)?;
@@ -62,16 +63,16 @@ pub(super) fn complete_cut(
     Ok(answer)
 }
 
-/// An upload of which all has come.
+/// An upload that has received all its data.
 struct Whole {
     row: UploadRow,
-    /// The last chunks.
+    /// The last row of chunks.
     last: Option<RefsRow>,
-    /// As [`arrived`] says.
+    /// The weakest encryption mode, from [`arrived`].
     kept: Encryption,
 }
 
-/// Checks that all has come, and just what was `seen`.
+/// Checks that all data has arrived, and that it still matches `seen`.
 fn whole(context: &Context<'_, '_>, place: &Place, (path, seen): (&str, Seen)) -> Applied<Whole> {
     let row = open(context.batch, place)?;
     if row.file.path != path || path.is_empty() {
@@ -94,14 +95,14 @@ fn whole(context: &Context<'_, '_>, place: &Place, (path, seen): (&str, Seen)) -
     Ok(Whole { row, last, kept })
 }
 
-/// Its file is there: what came of the upload takes its place.
+/// Replaces the upload's row with its result, once the file exists.
 fn end(context: &mut Context<'_, '_>, place: &Place, row: UploadRow, answer: Answer) {
     context.batch.remove(place.upload());
     context.batch.remove(place.expiry(row.expires_ms));
     keep(context, place, (&row.file, row.note), answer);
 }
 
-/// As how many chunks so many bytes are stored that come in order.
+/// The number of chunks in a complete sequential upload of this size.
 fn chunks_in(bytes: u64) -> u64 {
     bytes.div_ceil(CHUNK_BYTES_MAX as u64)
 }
@@ -116,8 +117,8 @@ pub(super) fn content_of(place: &Place, only: Option<Chunk>, seen: &Seen, root: 
     }
 }
 
-/// Puts the file. A list of one chunk or none is of no use to it, and goes: its references are dropped later, when the file has its own. `kept`: as
-/// [`arrived`] says.
+/// Commits the file. A file with at most one chunk needs no manifest, so the manifest is abandoned; its
+/// references are dropped later, after the file has its own. `kept` is the encryption mode from [`arrived`].
 pub(super) fn appear(
     context: &mut Context<'_, '_>,
     who: &TokenRow,
@@ -128,14 +129,14 @@ pub(super) fn appear(
     if !matches!(content, NewContent::Manifest { .. }) {
         manifest::give_up(context, who.tenant, manifest, WITH_ITS_UPLOAD)?;
     } else if kept < encryption::wanted(context.batch, who.tenant, Some(&file.path))? {
-        // To ask again is of no use, as it would be after a put.
+        // Unlike for a put, retrying cannot help.
         let text = "some of it came before files there were to be encrypted so: abort the upload, and send the file again";
         return refuse(ErrorCode::UploadIncomplete, text);
     }
     put::put_since(context, who, (file, content), &before)
 }
 
-/// Remembers what came of an upload, for whoever did not hear the answer.
+/// Stores an upload's result for a client that missed the reply.
 pub(super) fn keep(
     context: &mut Context<'_, '_>,
     place: &Place,

@@ -1,6 +1,8 @@
-//! Several uploads become one file. No byte moves, nor does any reference: the rows of their chunks do.
+//! Concatenates several uploads into one file. Only their manifest rows move; bytes and reference counts are
+//! untouched.
 //!
-//! So a file may have chunks in it that are not full, and equals only others that were made of the same parts.
+//! The file may therefore contain short chunks, and its hash equals only that of files made of the same
+//! parts.
 
 use std::collections::BTreeSet;
 
@@ -21,31 +23,30 @@ use crate::schema::keys::{self, Key};
 use crate::schema::uploads::{Place, UploadDoneRow};
 use crate::schema::values::{Answer, RefsRow, Row, TokenRow};
 
-/// Makes a file of several uploads, which are over after this.
+/// Concatenates several uploads into a file, and ends them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinUploads {
-    /// The id under which it is remembered. Random.
+    /// A random id under which the result is stored.
     pub upload: UploadId,
-    /// The put, but for its content.
+    /// The put, without its content.
     pub file: PutFile,
     /// As in [`crate::schema::uploads::UploadRow::note`].
     pub note: String,
-    /// Of what, in this order.
+    /// The parts, in file order.
     pub parts: Vec<JoinedPart>,
-    /// The hash of the root of all chunks.
+    /// The root of the hash tree over all chunks.
     pub root: ContentHash,
 }
 
-/// An upload of which a file is made.
+/// One upload in a concatenation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedPart {
-    /// Which.
     pub upload: UploadId,
-    /// What had come of it when the root was made.
+    /// The part's state when the root hash was computed.
     pub seen: Seen,
 }
 
-/// Makes the file, in one commit.
+/// Creates the file in one commit.
 pub(super) fn join(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &JoinUploads) -> Applied<Answer> {
     let of = |id| Place { tenant: who.tenant, principal: who.principal, id };
     let place = of(wanted.upload);
@@ -79,7 +80,8 @@ pub(super) fn join(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &JoinU
     Ok(answer)
 }
 
-/// Carries the chunks of a part over, behind `all` that are there. Says how many rows more may be carried, and how the least secret chunk is kept.
+/// Moves a part's rows to the end of the file, whose totals are in `all`. Returns the remaining row budget
+/// and the part's weakest encryption mode.
 fn take_over(
     context: &mut Context<'_, '_>,
     (place, part): (&Place, &Place),
@@ -121,7 +123,7 @@ fn take_over(
     context.count(|c| c.manifests_unpublished = c.manifests_unpublished.saturating_sub(1))?;
     context.batch.remove(part.upload());
     context.batch.remove(part.expiry(row.expires_ms));
-    // Who joins them once more, because the answer was lost, finds what came of it.
+    // A client that retries after a lost reply finds the result through the part.
     keep(context, part, (&row.file, row.note), Answer::Upload { id: place.id });
     Ok((left, kept))
 }

@@ -1,8 +1,10 @@
-//! Uploads that take several requests, through whichever gateway, until a file is there in one commit (docs/design/large-files.md).
+//! Resumable uploads. An upload takes several requests, through any gateway, and becomes a file in one commit
+//! (docs/design/large-files.md).
 //!
-//! What comes is a chunk list like any other: references are counted as chunks arrive, so that nothing collects them, and its bytes count against the
-//! quota. Completing an upload reads none of it. Who completes it has made the root of the list from what had come, and says what that was: where
-//! something else came meanwhile, the command is refused, and the root made anew.
+//! The received data is an ordinary manifest. References are added as chunks arrive, which protects them from
+//! garbage collection, and their bytes count against the quota. Completion does not read the manifest. The
+//! gateway computes the root hash and states which data it saw. If that has changed in the meantime, the
+//! command is refused and the gateway recomputes the hash.
 
 use std::time::Duration;
 
@@ -29,123 +31,118 @@ pub mod query;
 
 pub use join::{JoinUploads, JoinedPart};
 
-/// The version of what commands do from which on there are uploads.
+/// First state-machine version with resumable uploads.
 pub const SINCE: u8 = 4;
 
-/// In the place of the expiry of a manifest: that of its upload counts.
+/// The placeholder expiry of an upload's manifest, which expires with the upload instead.
 const WITH_ITS_UPLOAD: u64 = u64::MAX;
 
-/// What is done with an upload.
+/// An operation on an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Uploading {
-    /// Begins one.
+    /// Starts an upload.
     Begin(BeginUpload),
-    /// Takes chunks.
+    /// Adds chunks.
     Take(TakeChunks),
-    /// Says how many bytes it will have, where that was not known.
+    /// Sets the total size of an upload that was started without one.
     SetSize {
-        /// Which.
         upload: UploadId,
-        /// Bytes.
+        /// Size in bytes.
         size: u64,
     },
-    /// Makes the file appear.
+    /// Completes the upload and publishes its file.
     Complete(CompleteUpload),
-    /// Gives it up.
+    /// Aborts the upload.
     Abort {
-        /// Which.
         upload: UploadId,
-        /// Who has begun it, where that is not the caller: for those who manage the tree.
+        /// The principal that started the upload, if not the caller. Requires managing the tree.
         begun_by: Option<PrincipalId>,
     },
-    /// Makes a file of several.
+    /// Concatenates several uploads into one file.
     Join(JoinUploads),
-    /// Makes the file appear with other chunks than it came in. See [`super::chunking::SINCE`].
+    /// Completes the upload with rechunked content. See [`super::chunking::SINCE`].
     CompleteCut(CompleteCut),
 }
 
-/// Begins an upload.
+/// Starts an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginUpload {
-    /// Its id. Random.
+    /// A random id.
     pub upload: UploadId,
     /// As in [`UploadRow::file`].
     pub file: PutFile,
-    /// Bytes of the whole, where that is known.
+    /// The total size in bytes, if known.
     pub size: Option<u64>,
-    /// How they come.
     pub arrival: Arrival,
-    /// SHA-256 of the whole, where it is announced.
+    /// SHA-256 of the whole file, if the client declared it.
     pub digest: Option<[u8; 32]>,
     /// As in [`UploadRow::note`].
     pub note: String,
-    /// How long it is kept after something has come, in ms.
+    /// How long the upload is kept after data last arrived, in ms.
     pub life_ms: u64,
 }
 
-/// Takes chunks.
+/// Adds chunks to an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeChunks {
-    /// Of which upload.
     pub upload: UploadId,
-    /// Where in the file they begin, in bytes. Of an upload that comes in order: behind what there is, or where its last, incomplete chunk
-    /// begins, whose place they take then.
+    /// The byte offset of the first chunk. For a sequential upload, this is either the current end, or the
+    /// start of the partial last chunk, which is then replaced.
     pub offset: u64,
-    /// How many bytes had come of an upload that comes in order, or nothing is taken: somebody else has gone on with it.
+    /// For a sequential upload, the expected number of bytes received so far. A mismatch means that another
+    /// request has continued the upload, and the command is refused.
     pub behind: Option<u64>,
-    /// Which.
     pub chunks: Arrived,
 }
 
-/// Chunks that have come.
+/// The chunks to add.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Arrived {
-    /// These.
+    /// Chunks listed in the command.
     Here(Vec<ChunkRef>),
-    /// All of an unpublished manifest, which is no more after this.
+    /// All chunks of an unpublished manifest, which is then removed.
     Gathered(ManifestId),
 }
 
-/// Makes the file of an upload appear.
+/// Completes an upload and publishes its file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteUpload {
-    /// Which.
     pub upload: UploadId,
-    /// Where its file is to stand. Not to choose: permission is asked for it.
+    /// The file's path, repeated for the permission check. It must match the upload's.
     pub path: String,
-    /// What had come when its root was made.
+    /// The upload's state when the root hash was computed.
     pub seen: Seen,
-    /// The hash of the root of its chunks.
+    /// The root of the hash tree over the upload's chunks.
     pub root: ContentHash,
 }
 
-/// Makes the file of an upload appear with other chunks than it came in, which hold the same bytes: whoever has read and stored them says so, as of what came.
+/// Completes an upload with different chunks that hold the same bytes. The gateway that reread and stored
+/// them vouches for that, as it does for the original chunks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteCut {
-    /// Which.
     pub upload: UploadId,
     /// As in [`CompleteUpload::path`].
     pub path: String,
-    /// What had come when it was read.
+    /// The upload's state when it was reread.
     pub seen: Seen,
-    /// The same in other chunks.
+    /// The rechunked content.
     pub content: NewContent,
-    /// In the place of [`UploadRow::note`].
+    /// Replaces [`UploadRow::note`].
     pub note: String,
 }
 
-/// What has come of an upload.
+/// A summary of an upload's received data, used to detect concurrent changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Chunks.
+    /// Number of chunks.
     pub chunks: u32,
-    /// Their bytes.
+    /// Their total size.
     pub bytes: u64,
     /// As in [`UploadRow::replaced`].
     pub replaced: u64,
 }
 
-/// Does something with an upload.
+/// Applies an upload operation.
 pub(super) fn change(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Uploading) -> Applied<Answer> {
     let place = |id| Place { tenant: who.tenant, principal: who.principal, id };
     match wanted {
@@ -162,15 +159,16 @@ pub(super) fn change(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Upl
     }
 }
 
-/// As how many chunks a piece is stored.
+/// The number of chunks in which a piece of this size is stored.
 fn chunks_of_piece(bytes: u32) -> u64 {
     u64::from(bytes).div_ceil(CHUNK_BYTES_MAX as u64)
 }
 
-/// An upload that is under way.
+/// Returns an upload in progress.
 ///
 /// # Errors
-/// `upload_conflict` where it is complete; `not_found` where it is somebody else's, was given up, or never was.
+/// `upload_conflict` if it is complete; `not_found` if it belongs to another principal, was aborted or never
+/// existed.
 fn open(rows: &dyn Rows, place: &Place) -> Applied<UploadRow> {
     if let Some(row) = read(rows, &place.upload())? {
         return Ok(row);
@@ -185,7 +183,7 @@ fn unknown<T>() -> Applied<T> {
     refuse(ErrorCode::NotFound, "there is no such upload: it expired, was aborted, or never was")
 }
 
-/// Chunks and bytes that have come, and how the least secret of them is kept.
+/// Returns the number of chunks and bytes received, and their weakest encryption mode.
 fn arrived(rows: &dyn Rows, place: &Place) -> Result<(u32, u64, Encryption), RowsError> {
     match read(rows, &keys::manifest(place.tenant, place.manifest()))? {
         Some(ManifestRow { state: ManifestState::Unpublished { chunks: 0, .. }, .. }) => {
@@ -198,14 +196,15 @@ fn arrived(rows: &dyn Rows, place: &Place) -> Result<(u32, u64, Encryption), Row
     }
 }
 
-/// Says what has come, as [`arrived`] does.
+/// Stores the totals that [`arrived`] returns.
 fn count(context: &mut Context<'_, '_>, place: &Place, (chunks, bytes, kept): (u32, u64, Encryption)) {
     let state = ManifestState::Unpublished { expires_ms: WITH_ITS_UPLOAD, chunks, bytes };
     let row = ManifestRow { kept, ..ManifestRow::new(state) };
     context.batch.put(keys::manifest(place.tenant, place.manifest()), &row);
 }
 
-/// Has it live on from now. Its row may be large, and is written anew only where that makes a difference.
+/// Extends the upload's expiry. Its row may be large, so it is rewritten only if it changed or the extension
+/// is significant.
 fn renew(context: &mut Context<'_, '_>, place: &Place, row: &mut UploadRow, is_changed: bool) {
     let expires_ms = context.lives_until(Duration::from_millis(row.life_ms));
     let worth_ms = (UPLOAD_RENEWED_AFTER.as_millis() as u64).min(row.life_ms / 8);
@@ -252,7 +251,7 @@ fn give_up(context: &mut Context<'_, '_>, place: &Place, row: &UploadRow) -> Res
     manifest::give_up(context, place.tenant, place.manifest(), WITH_ITS_UPLOAD)
 }
 
-/// Gives up what nobody has gone on with, and forgets what came of others.
+/// Aborts expired uploads, and removes the expired results of completed ones.
 pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
     let over = keys::until(Family::UploadExpiry, context.log_ms);
     for key in keys_of(context.batch, &over, Order::Forward, *left)? {
@@ -263,7 +262,7 @@ pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<
     Ok(())
 }
 
-/// Forgets the upload in a key, in whatever state it is.
+/// Removes the upload that a key names, whether it is in progress or completed.
 fn forget(context: &mut Context<'_, '_>, key: &[u8]) -> Result<(), RowsError> {
     let place = Place::in_key(key).ok_or_else(|| RowsError::cut_short(Family::UploadExpiry))?;
     if let Some(row) = context.read::<UploadRow>(&place.upload())? {
@@ -276,7 +275,7 @@ fn forget(context: &mut Context<'_, '_>, key: &[u8]) -> Result<(), RowsError> {
     Ok(())
 }
 
-/// Forgets some uploads into the tree of a deleted tenant. Says how many.
+/// Removes up to `max` uploads in a deleted tenant's tree. Returns the number removed.
 pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
     let mut doomed = keys_of(context.batch, &uploads::uploads(tenant, None), Order::Forward, max)?;
     doomed.extend(keys_of(context.batch, &uploads::all_done(tenant), Order::Forward, max - doomed.len())?);

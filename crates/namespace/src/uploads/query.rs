@@ -1,4 +1,4 @@
-//! Questions about uploads. Whose they are not, hears that they are not there, unless he manages the tree.
+//! Queries on uploads. Another principal's uploads appear nonexistent, except to the tree's managers.
 
 use std::ops::Range;
 
@@ -18,51 +18,49 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::uploads::{self, Place, UploadDoneRow, UploadRow};
 use crate::schema::values::{RefsRow, Row, TokenRow};
 
-/// An upload that is under way.
+/// An upload in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
-    /// Which.
     pub id: UploadId,
-    /// Who has begun it.
+    /// The principal that started the upload.
     pub begun_by: PrincipalId,
-    /// What was said of it.
     pub row: UploadRow,
-    /// Chunks that have come.
+    /// Chunks received so far.
     pub chunks: u32,
-    /// Their bytes.
+    /// Their total size.
     pub bytes: u64,
 }
 
-/// What is known of an upload.
+/// The state of an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// It is under way.
+    /// In progress.
     Open(Box<Upload>),
-    /// It is complete.
+    /// Completed.
     Done(Box<UploadDoneRow>),
 }
 
-/// Chunks that stand one behind the other.
+/// A run of consecutive chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
-    /// The number of the first.
+    /// The number of the first chunk.
     pub first: u32,
-    /// How many.
+    /// Number of chunks.
     pub chunks: u32,
-    /// Where the first begins in the file.
+    /// The byte offset of the first chunk in the file.
     pub offset: u64,
-    /// Bytes of all.
+    /// Total size of the chunks.
     pub bytes: u64,
 }
 
-/// A page of what has come of an upload.
+/// A page of an upload's received chunks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ChunksPage {
-    /// In the order of the file.
+    /// In file order.
     pub runs: Vec<Run>,
-    /// The chunks themselves, where they were asked for.
+    /// The individual chunks, if requested.
     pub chunks: Vec<Chunk>,
-    /// The number from which the next page goes on.
+    /// The chunk number at which the next page starts.
     pub next: Option<u32>,
 }
 
@@ -70,10 +68,10 @@ fn caller_of(rows: &dyn Rows, caller: Caller) -> Applied<TokenRow> {
     enter_for(rows, caller, Need::Part(Relation::EDITOR))
 }
 
-/// One upload of the caller's.
+/// Returns one of the caller's uploads.
 ///
 /// # Errors
-/// `not_found`, also where it is another's.
+/// `not_found`, also if the upload belongs to another principal.
 pub fn find(rows: &dyn Rows, caller: Caller, id: UploadId) -> Applied<Found> {
     let who = caller_of(rows, caller)?;
     let place = Place { tenant: who.tenant, principal: who.principal, id };
@@ -86,10 +84,8 @@ pub fn find(rows: &dyn Rows, caller: Caller, id: UploadId) -> Applied<Found> {
     }
 }
 
-/// Those of the caller's that are under way in a tree, at most `limit` and no more than fit an answer, and whether there are more.
-///
-/// # Errors
-/// As for any question.
+/// Lists the caller's uploads in progress in a tree, up to `limit` and the page size limit. Also returns
+/// whether there are more.
 pub fn list(
     rows: &dyn Rows,
     caller: Caller,
@@ -101,11 +97,11 @@ pub fn list(
     page(rows, uploads::uploads(who.tenant, Some(who.principal)), after, limit)
 }
 
-/// Those of everybody that are under way in a tree, for who manages it: what they hold counts against its quota. `after`: who began the last one, and
-/// its id.
+/// Lists all uploads in progress in a tree for its managers, since they count against its quota. `after` is
+/// the principal and id of the last upload on the previous page.
 ///
 /// # Errors
-/// `forbidden` and `not_found` to others.
+/// `forbidden` or `not_found` for other callers.
 pub fn list_all(
     rows: &dyn Rows,
     caller: Caller,
@@ -147,10 +143,10 @@ fn with_sums(rows: &dyn Rows, place: &Place, row: UploadRow) -> Result<Upload, R
     Ok(Upload { id: place.id, begun_by: place.principal, row, chunks, bytes })
 }
 
-/// What has come of an upload, from chunk `from` on.
+/// Returns a page of an upload's received chunks, starting at chunk `from`.
 ///
 /// # Errors
-/// As [`find`]; `upload_conflict` where it is complete.
+/// As [`find`]; `upload_conflict` if the upload is complete.
 pub fn chunks(
     rows: &dyn Rows,
     caller: Caller,
@@ -192,7 +188,8 @@ fn add_run(runs: &mut Vec<Run>, first: u32, row: &RefsRow) {
     }
 }
 
-/// Whether a manifest that no file has is that of an upload of the caller's: he may read what he has sent.
+/// Whether an unpublished manifest belongs to one of the caller's uploads. A caller may read back what it has
+/// sent.
 pub(crate) fn is_own(rows: &dyn Rows, who: &TokenRow, id: ManifestId) -> Result<bool, RowsError> {
     let place = Place { tenant: who.tenant, principal: who.principal, id: UploadId(id.0) };
     Ok(rows.get(&place.upload())?.is_some())
