@@ -6,7 +6,6 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 /// Generated messages, service trait and client. Use them only in a crate's `grpc` module.
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,

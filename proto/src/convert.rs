@@ -20,25 +20,14 @@ pub use encryption::{chunking, codec, encryption};
 pub enum ConvertError {
     /// A bytes field has the wrong length.
     #[error("{field} has {actual} bytes instead of {wanted}")]
-    Length {
-        field: &'static str,
-        wanted: usize,
-        actual: usize,
-    },
+    Length { field: &'static str, wanted: usize, actual: usize },
     #[error("{field} is missing")]
-    Missing {
-        field: &'static str,
-    },
+    Missing { field: &'static str },
     /// A value that this version does not know, or that is out of range.
     #[error("{field} has the unknown value {value}")]
-    Unknown {
-        field: &'static str,
-        value: u64,
-    },
+    Unknown { field: &'static str, value: u64 },
     #[error("{field} is not UTF-8")]
-    NotUtf8 {
-        field: &'static str,
-    },
+    NotUtf8 { field: &'static str },
 }
 
 impl From<ConvertError> for Failure {

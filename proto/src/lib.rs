@@ -8,7 +8,6 @@ pub mod rpc;
 
 /// Generated messages and service traits. Use them only in a crate's `grpc` module.
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,

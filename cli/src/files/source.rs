@@ -51,10 +51,7 @@ impl Look {
 /// A file ready to be sent.
 pub enum Source {
     /// A small file, already in memory.
-    Whole {
-        bytes: Bytes,
-        hash: ContentHash,
-    },
+    Whole { bytes: Bytes, hash: ContentHash },
     /// A large file, to be streamed by [`Opened::send`].
     Stream(Opened),
 }

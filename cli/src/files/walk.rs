@@ -32,10 +32,7 @@ pub enum Found {
     /// A partial file left by an interrupted download.
     Part,
     /// An entry that cannot be uploaded.
-    Problem {
-        local: PathBuf,
-        cause: WalkError,
-    },
+    Problem { local: PathBuf, cause: WalkError },
 }
 
 /// Why an entry cannot be uploaded.

@@ -26,10 +26,7 @@ pub enum Durability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
     /// In a volume, as the needle with this cookie.
-    Volume {
-        volume: VolumeId,
-        cookie: Cookie,
-    },
+    Volume { volume: VolumeId, cookie: Cookie },
     /// In the metadata itself, until the packer moves it to a volume.
     Staged {
         /// The Raft group that holds it. Currently always 0.

@@ -1,5 +1,7 @@
 //! A client of the gateway's HTTP API.
 
+#![warn(missing_docs)]
+
 mod answer;
 mod archive;
 mod audit;

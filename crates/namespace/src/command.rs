@@ -86,16 +86,11 @@ pub enum Op {
         max: u32,
     },
     /// Removes the rows of marked copies whose needles have been deleted from all servers.
-    Forget {
-        copies: Vec<CondemnedCopy>,
-    },
+    Forget { copies: Vec<CondemnedCopy> },
     /// Moves tenants' references from one copy of a content to another.
     Merge(Merge),
     /// Like [`Op::Client`], but in another tenant's tree.
-    ClientIn {
-        tree: TenantId,
-        command: ClientCommand,
-    },
+    ClientIn { tree: TenantId, command: ClientCommand },
     /// Removes a batch of the data of deleted tenants.
     ClearTenants,
     /// Moves a batch of the rows of a pending directory rename to the new path.
@@ -119,9 +114,7 @@ pub enum Op {
         keep_ms: u64,
     },
     /// Releases a backup and its pins.
-    ReleaseBackup {
-        id: BackupId,
-    },
+    ReleaseBackup { id: BackupId },
     /// Unpins marked copies that no backup needs any more.
     Unpin {
         /// Maximum number of copies to unpin.
@@ -146,9 +139,7 @@ pub enum Op {
         copy: Copy,
     },
     /// Records that staged copies have moved to volumes.
-    Pack {
-        packed: Vec<Packed>,
-    },
+    Pack { packed: Vec<Packed> },
     /// An audited operation with its caller.
     Audited(Audited),
     /// Records denied requests in the audit log.
@@ -181,10 +172,7 @@ pub enum Op {
     /// Stores the results of a gateway's work on encryption keys. See [`super::encryption::SINCE`].
     KeepKeys(KeepKeys),
     /// Converts one leaf of a large file's manifest to a shared leaf. See [`super::leaves::SINCE`].
-    Fold {
-        tenant: TenantId,
-        manifest: ManifestId,
-    },
+    Fold { tenant: TenantId, manifest: ManifestId },
 }
 
 impl Op {
@@ -227,18 +215,13 @@ pub enum Action {
     /// Adds chunks to an unpublished manifest.
     AddReferences(AddReferences),
     /// Discards an unpublished manifest.
-    AbandonManifest {
-        manifest: ManifestId,
-    },
+    AbandonManifest { manifest: ManifestId },
     /// Creates a directory and its missing parents.
     MakeDirectory(MakeDirectory),
     /// Removes a file or a directory.
     Delete(Delete),
     /// Reports that a copy which the tenant uses is damaged or missing.
-    ReportDamaged {
-        hash: ContentHash,
-        copy: CopyId,
-    },
+    ReportDamaged { hash: ContentHash, copy: CopyId },
     /// Administers tenants, keys and users.
     Administer(Administer),
     /// Renames a file or a directory.

@@ -97,10 +97,7 @@ pub enum HeaderError {
     Checksum,
     /// The checksum matches, but the version or kind is unknown to this program.
     #[error("record version {version}, flags {flags:#06x} are unknown to this program")]
-    Unknown {
-        version: u8,
-        flags: u16,
-    },
+    Unknown { version: u8, flags: u16 },
     /// The checksum matches, but a field has an impossible value.
     #[error("the header's fields contradict one another")]
     Fields,

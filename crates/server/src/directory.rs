@@ -51,10 +51,7 @@ pub enum DirectoryError {
     },
     /// A file or subdirectory is missing or malformed.
     #[error("{} is damaged: {what}", .path.display())]
-    Damaged {
-        path: PathBuf,
-        what: String,
-    },
+    Damaged { path: PathBuf, what: String },
     /// The credentials file with the administrator's token is missing.
     #[error(
         "{} is missing and only its token's hash is kept: put the file back, or start once with --new-token",
@@ -63,10 +60,7 @@ pub enum DirectoryError {
     NoCredentials(PathBuf),
     /// A disk operation failed.
     #[error("{}: {source}", .path.display())]
-    Io {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 /// A data directory locked by this process.

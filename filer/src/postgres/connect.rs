@@ -33,10 +33,7 @@ pub enum AddressError {
     Malformed,
     /// The CA certificate file is unusable.
     #[error("{path} holds no certificates that can be used: {why}", path = path.display())]
-    Certificates {
-        path: PathBuf,
-        why: String,
-    },
+    Certificates { path: PathBuf, why: String },
     /// TLS is required, but there are no trusted root certificates.
     #[error("this system trusts no certificates: name those of the database with --postgres-ca")]
     NoRoots,

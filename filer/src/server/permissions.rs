@@ -18,10 +18,7 @@ use crate::store::Effort;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
     /// Resolves a tenant's name to its id, if the caller may see a path in its tree.
-    Open {
-        tenant: String,
-        path: String,
-    },
+    Open { tenant: String, path: String },
     /// Checks whether a subject has a relation to the entry at a path.
     Check {
         path: String,

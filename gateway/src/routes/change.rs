@@ -52,10 +52,7 @@ pub(super) fn calls() -> Vec<Operation> {
                 .takes_bytes("application/octet-stream"),
         )
         .about("Appends the body to a file, or overwrites the byte range given by `Content-Range`.")
-        .query([Parameter::flag(
-            "append",
-            "Appends the body, creating the file if necessary.",
-        )])
+        .query([Parameter::flag("append", "Appends the body, creating the file if necessary.")])
         .headers([
             Parameter::text(
                 "Content-Range",

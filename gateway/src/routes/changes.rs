@@ -26,15 +26,23 @@ use crate::request::query::Query;
 
 pub(super) fn calls() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/changes", "listChanges", Who::Tenant).to(run!(call => changes(call.app, call.caller, &call.ask.head)))
+        Operation::get("/api/nfs/changes", "listChanges", Who::Tenant)
+            .to(run!(call => changes(call.app, call.caller, &call.ask.head)))
             .answers::<ChangesPageJson>(200)
             .about("Returns a tree's change feed in commit order.")
             .query([
-                Parameter::text("after", "A previous `next`, a change's `cursor`, or `oldest` for all \
-                    retained changes. Default: start now."),
+                Parameter::text(
+                    "after",
+                    "A previous `next`, a change's `cursor`, or `oldest` for all \
+                    retained changes. Default: start now.",
+                ),
                 Parameter::text("prefix", "Selects changes by path prefix."),
-                Parameter::number("wait", (0, CHANGES_WAIT_MAX.as_secs() as usize), "Seconds to wait for \
-                    a change if none is ready."),
+                Parameter::number(
+                    "wait",
+                    (0, CHANGES_WAIT_MAX.as_secs() as usize),
+                    "Seconds to wait for \
+                    a change if none is ready.",
+                ),
                 LIMIT,
             ])
             .fails([ErrorCode::ChangesGone, ErrorCode::Overloaded]),

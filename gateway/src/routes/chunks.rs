@@ -26,9 +26,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/chunks/{*path}", "listFileChunks", Who::Viewer)
             .to(run!(call => chunks(call.app, call.caller, (call.names.0, call.query()))))
             .answers::<FileChunksPageJson>(200)
-            .about(
-                "Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.",
-            )
+            .about("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
             .query([AFTER, LIMIT])
             .fails([
                 ErrorCode::IsDirectory,

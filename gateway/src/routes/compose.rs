@@ -56,10 +56,7 @@ pub(super) fn writes(operation: Operation) -> Operation {
         .answers::<EntryJson>(200)
         .answers::<EntryJson>(201)
         .headers([
-            Parameter::text(
-                "If-Match",
-                "A list of ETags, or `*`. The existing file must match.",
-            ),
+            Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
             Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
         ])
         .once()

@@ -73,11 +73,7 @@ pub(super) fn calls() -> Vec<Operation> {
                 "Issues a temporary token for the caller's key. A temporary token cannot issue further \
                  tokens.",
             )
-            .query([Parameter::number(
-                "ttl",
-                (1, ttl_max),
-                "Lifetime in seconds. Default: one hour.",
-            )]),
+            .query([Parameter::number("ttl", (1, ttl_max), "Lifetime in seconds. Default: one hour.")]),
     ]
 }
 

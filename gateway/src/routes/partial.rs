@@ -50,7 +50,12 @@ pub(super) fn calls() -> Vec<Operation> {
             .about("Starts a resumable upload. `Location` gives the URL at which it continues.")
             .headers(SAID)
             .headers([Parameter::text("Upload-Length", "File size in bytes, if known.")])
-            .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::QuotaExceeded])
+            .fails([
+                ErrorCode::NotFound,
+                ErrorCode::PreconditionFailed,
+                ErrorCode::TooLarge,
+                ErrorCode::QuotaExceeded,
+            ])
             .label(RouteLabel::Put),
         Operation::options("/api/nfs/files/{*path}", "partialUploadOptions", Who::Anybody)
             .to(run!(call => options(call.app, call.caller)))
@@ -65,8 +70,10 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => append(call.app, call.caller, call.names.0, call.ask)))
             .takes_bytes(PARTIAL)
             .gives_nothing(204)
-            .about("Appends to an upload. With `Upload-Complete: ?1`, publishes the file and responds \
-                like a PUT.")
+            .about(
+                "Appends to an upload. With `Upload-Complete: ?1`, publishes the file and responds \
+                like a PUT.",
+            )
             .headers(SAID)
             .headers([Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required()])
             .fails([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])

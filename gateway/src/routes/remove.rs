@@ -28,10 +28,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .gives_nothing(204)
             .about("Deletes a file or an empty directory, or with `recursive` a directory tree.")
             .query([Parameter::flag("recursive", "Also deletes everything below the directory.")])
-            .headers([Parameter::text(
-                "If-Match",
-                "A list of ETags, or `*`. The file must match.",
-            )])
+            .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file must match.")])
             .once()
             .fails([
                 ErrorCode::IsDirectory,

@@ -26,10 +26,7 @@ pub(super) fn calls() -> Vec<Operation> {
             .takes::<Renaming>()
             .answers::<RenamedJson>(200)
             .about("Renames a file or directory atomically.")
-            .headers([Parameter::text(
-                "If-Match",
-                "A list of ETags, or `*`. The file at `from` must match.",
-            )])
+            .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file at `from` must match.")])
             .once()
             .fails([
                 ErrorCode::AlreadyExists,

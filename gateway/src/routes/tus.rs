@@ -68,7 +68,12 @@ pub(super) fn calls() -> Vec<Operation> {
                 Parameter::text("Upload-Metadata", "Comma-separated keys with Base64 values.").required(),
                 Parameter::text("Upload-Concat", "`partial`, or `final;` followed by the URLs of the parts."),
             ])
-            .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::QuotaExceeded])
+            .fails([
+                ErrorCode::NotFound,
+                ErrorCode::PreconditionFailed,
+                ErrorCode::TooLarge,
+                ErrorCode::QuotaExceeded,
+            ])
             .label(RouteLabel::Put),
         Operation::head("/api/tus/{id}", "tusOffset", Who::Editor)
             .to(run!(call => spoken(call)))

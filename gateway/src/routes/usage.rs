@@ -38,8 +38,11 @@ pub(super) fn calls() -> Vec<Operation> {
             .about("Returns a tenant's daily and total usage, as JSON or CSV.")
             .query([
                 TENANT,
-                day("from", "The first day in UTC, such as 2026-12-01. Default: the first day of the \
-                    month of `to`."),
+                day(
+                    "from",
+                    "The first day in UTC, such as 2026-12-01. Default: the first day of the \
+                    month of `to`.",
+                ),
                 day("to", "The last day in UTC. Default: today."),
                 Parameter::text("format", "`json` (default) or `csv`."),
             ])

@@ -37,9 +37,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::post("/api/nfs/volumes/adopt", "adoptVolumes", Who::Administrator)
             .to(run!(call => adopt(call.app, &call.caller, call.query())))
             .answers::<AdoptedJson>(200)
-            .about(
-                "Registers volumes that exist on volume servers but are unknown to the masters.",
-            )
+            .about("Registers volumes that exist on volume servers but are unknown to the masters.")
             .query([
                 DRY_RUN,
                 Parameter::flag(

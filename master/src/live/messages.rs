@@ -130,7 +130,5 @@ pub enum Down {
     /// Send a full report.
     FullReport,
     /// Acknowledges a report.
-    Acknowledge {
-        sequence: u64,
-    },
+    Acknowledge { sequence: u64 },
 }

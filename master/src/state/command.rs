@@ -110,10 +110,7 @@ pub enum Command {
         target: NodeId,
     },
     /// Drops a volume that was never opened. No writer knew of it, so it holds no data.
-    Abandon {
-        volume: VolumeId,
-        epoch: Epoch,
-    },
+    Abandon { volume: VolumeId, epoch: Epoch },
     /// Drops a sealed volume that every member reports as empty. It has no acknowledged data, and the seal
     /// prevents any.
     Remove {
@@ -133,9 +130,7 @@ pub enum Command {
         replaces: Option<NodeId>,
     },
     /// Removes a volume server from the registry.
-    Forget {
-        node: NodeId,
-    },
+    Forget { node: NodeId },
     /// Skips all volume ids up to `upto`, plus a margin, because a server holds a volume that these masters
     /// never created.
     PassOver {

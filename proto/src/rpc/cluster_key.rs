@@ -71,9 +71,7 @@ pub enum KeyFileError {
     },
     /// The file was written by a newer version.
     #[error("the cluster key {path} was written by a newer version of hay")]
-    Newer {
-        path: PathBuf,
-    },
+    Newer { path: PathBuf },
     /// The seed is not a valid Ed25519 key.
     #[error("these bytes are no Ed25519 key")]
     BadSeed,

@@ -31,10 +31,7 @@ pub enum LeaseError {
     OtherCluster,
     /// The lease covers other volumes, or another epoch of this one.
     #[error("the write lease does not allow appends to volume {volume} in epoch {epoch}")]
-    NotCovered {
-        volume: VolumeId,
-        epoch: Epoch,
-    },
+    NotCovered { volume: VolumeId, epoch: Epoch },
 }
 
 impl From<LeaseError> for Failure {

@@ -24,26 +24,18 @@ pub enum AppendError {
     },
     /// A needle with this key and cookie already exists.
     #[error("volume {volume} already holds a needle of that key and cookie: draw another cookie")]
-    Exists {
-        volume: VolumeId,
-    },
+    Exists { volume: VolumeId },
     #[error("volume {0} is sealed")]
     Sealed(VolumeId),
     /// A fault has made this replica read-only.
     #[error("volume {volume} is read-only on this server: {reason}")]
-    ReadOnly {
-        volume: VolumeId,
-        reason: String,
-    },
+    ReadOnly { volume: VolumeId, reason: String },
     /// The volume has reached its maximum size.
     #[error("volume {0} is full")]
     Full(VolumeId),
     /// The needle exceeds the maximum size.
     #[error("a needle of {bytes} bytes is over the limit of {max}")]
-    TooLarge {
-        bytes: usize,
-        max: usize,
-    },
+    TooLarge { bytes: usize, max: usize },
     /// The codec number does not fit in a record header.
     #[error("codec {0} is over the limit of 255")]
     Codec(u32),
@@ -71,10 +63,7 @@ pub enum AppendError {
     },
     /// Another replica rejected only this needle.
     #[error("a replica of volume {volume} refused the needle: {reason}")]
-    ReplicaRefused {
-        volume: VolumeId,
-        reason: String,
-    },
+    ReplicaRefused { volume: VolumeId, reason: String },
 }
 
 /// Why a read failed.
@@ -112,10 +101,7 @@ pub enum ReadError {
     },
     /// The volume cannot be opened.
     #[error("volume {volume} can't be opened on this server: {reason}")]
-    Broken {
-        volume: VolumeId,
-        reason: String,
-    },
+    Broken { volume: VolumeId, reason: String },
     #[error("volume {volume} could not be read at offset {offset}")]
     Io {
         volume: VolumeId,
@@ -136,10 +122,7 @@ pub enum DeleteError {
     Refused(#[from] AppendError),
     /// The volume cannot be opened.
     #[error("volume {volume} can't be opened on this server: {reason}")]
-    Broken {
-        volume: VolumeId,
-        reason: String,
-    },
+    Broken { volume: VolumeId, reason: String },
     /// Some needles were not found, and the volume has lost records with unknown names.
     #[error(
         "{deleted} needles of volume {volume} are deleted, the others were not found; they may be among records that can't be read"
@@ -185,10 +168,7 @@ pub enum StoreError {
     },
     /// A file is corrupt or is not the expected file.
     #[error("{path}: {reason}")]
-    Unusable {
-        path: PathBuf,
-        reason: String,
-    },
+    Unusable { path: PathBuf, reason: String },
     /// The volume exists with another size class.
     #[error("volume {0} exists with another size class")]
     ClassDiffers(VolumeId),
@@ -196,19 +176,13 @@ pub enum StoreError {
     NoVolume(VolumeId),
     /// The local volume cannot be the target of this fill.
     #[error("volume {volume} can't be filled on this server: {reason}")]
-    NotFillable {
-        volume: VolumeId,
-        reason: String,
-    },
+    NotFillable { volume: VolumeId, reason: String },
     /// A fill cannot be cancelled because the volume cannot be opened. The next startup may find it still
     /// marked as filling.
     #[error(
         "the fill of volume {volume} can't be given up, for the volume can't be opened on this server: {reason}"
     )]
-    NotGivenUp {
-        volume: VolumeId,
-        reason: String,
-    },
+    NotGivenUp { volume: VolumeId, reason: String },
     /// The disk lacks space for the rest of the volume.
     #[error(
         "there is no room for volume {volume}: {lacking} bytes are still to come, and the disk has {spare} above its \
@@ -287,10 +261,7 @@ pub enum CompactError {
     Tombstones(VolumeId),
     /// The disk failed during the switch to the new file.
     #[error("volume {volume} is read-only: {reason}")]
-    Stranded {
-        volume: VolumeId,
-        reason: String,
-    },
+    Stranded { volume: VolumeId, reason: String },
 }
 
 impl CompactError {

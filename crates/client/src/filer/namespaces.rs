@@ -80,16 +80,11 @@ pub enum NamespaceDeed {
     /// Deletes the namespace and everything in it.
     Delete,
     /// Adds or invites a tenant, or changes a member's permission.
-    AddMember {
-        member: NewMember,
-        ids: u128,
-    },
+    AddMember { member: NewMember, ids: u128 },
     /// Removes a tenant from the namespace.
     RemoveMember(String),
     /// The caller's tenant accepts its invitation.
-    Join {
-        ids: u128,
-    },
+    Join { ids: u128 },
     /// The caller's tenant declines its invitation, or leaves.
     Leave,
 }

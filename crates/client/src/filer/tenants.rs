@@ -88,10 +88,7 @@ pub enum Change {
     /// Lifts a tenant's suspension.
     ResumeTenant(TenantId),
     /// Renames a tenant.
-    RenameTenant {
-        tenant: TenantId,
-        name: String,
-    },
+    RenameTenant { tenant: TenantId, name: String },
     /// Registers a bearer token as a new key.
     CreateKey {
         tenant: TenantId,
@@ -114,10 +111,7 @@ pub enum Change {
         overlap_ms: u64,
     },
     /// Replaces a tenant's quota.
-    SetQuota {
-        tenant: TenantId,
-        quota: Quota,
-    },
+    SetQuota { tenant: TenantId, quota: Quota },
     /// Sets the charging mode.
     SetCharging(Charging),
     /// Sets the encryption policy for contents written to a directory from now on.
@@ -141,20 +135,11 @@ pub enum Change {
         chunking: Option<Chunking>,
     },
     /// Revokes a key.
-    RevokeKey {
-        tenant: TenantId,
-        name: String,
-    },
+    RevokeKey { tenant: TenantId, name: String },
     /// Creates or changes a shared namespace.
-    Namespace {
-        name: String,
-        deed: NamespaceDeed,
-    },
+    Namespace { name: String, deed: NamespaceDeed },
     /// Changes the users and groups of a tenant.
-    People {
-        tenant: TenantId,
-        change: PeopleChange,
-    },
+    People { tenant: TenantId, change: PeopleChange },
 }
 
 impl FilerClient {

@@ -12,16 +12,10 @@ use super::{Leader, who_leads};
 pub enum Refusal {
     /// The message is from another cluster.
     #[error("this server belongs to cluster {ours}, the message to cluster {theirs}")]
-    OtherCluster {
-        ours: ClusterId,
-        theirs: ClusterId,
-    },
+    OtherCluster { ours: ClusterId, theirs: ClusterId },
     /// The message is for another group.
     #[error("this is group {ours}, the message is for group {theirs}")]
-    OtherGroup {
-        ours: String,
-        theirs: String,
-    },
+    OtherGroup { ours: String, theirs: String },
     /// The message is for another member. Either the previous member at this address is gone, or the sender
     /// has the wrong address.
     #[error(
@@ -115,10 +109,7 @@ pub enum MembersError {
     },
     /// There is no such member.
     #[error("group {group} has no member {member}")]
-    Unknown {
-        group: String,
-        member: MemberId,
-    },
+    Unknown { group: String, member: MemberId },
     /// The member is already a voter.
     #[error("member {0} is a voter already")]
     Voter(MemberId),

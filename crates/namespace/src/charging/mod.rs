@@ -30,9 +30,7 @@ pub const SINCE: u8 = 4;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Metering {
     /// Advances the meters of these tenants and applies the result of the last charging round.
-    Run {
-        tenants: Vec<TenantId>,
-    },
+    Run { tenants: Vec<TenantId> },
     /// Records the charges for some contents, and starts, continues or ends a charging round.
     Reckon(Reckoned),
     /// Removes daily usage rows that have passed the retention period.

@@ -1,7 +1,6 @@
 //! Test support: a consistency check of all rows, and a simple reference model that predicts every reply.
 
 #![allow(
-    missing_docs,
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::indexing_slicing,

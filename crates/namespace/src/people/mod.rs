@@ -95,10 +95,7 @@ pub enum PeopleChange {
     /// Deletes a user with all its keys, or a group without its members.
     Delete(Named),
     /// Sets a user's role in the tenant.
-    SetRole {
-        user: String,
-        role: Role,
-    },
+    SetRole { user: String, role: Role },
     /// Adds a user or group to a group.
     AddMember {
         group: String,
@@ -106,20 +103,11 @@ pub enum PeopleChange {
         member: Named,
     },
     /// Removes a user or group from a group.
-    RemoveMember {
-        group: String,
-        member: Named,
-    },
+    RemoveMember { group: String, member: Named },
     /// Maps an OpenID Connect identity to a user. See [`identities::SINCE`].
-    AddIdentity {
-        user: String,
-        identity: Identity,
-    },
+    AddIdentity { user: String, identity: Identity },
     /// Removes such a mapping.
-    RemoveIdentity {
-        user: String,
-        identity: Identity,
-    },
+    RemoveIdentity { user: String, identity: Identity },
 }
 
 impl PeopleChange {

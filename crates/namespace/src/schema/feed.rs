@@ -42,10 +42,7 @@ pub enum TreeChange {
         path: String,
     },
     /// A file was removed, or a directory with everything below it.
-    Removed {
-        id: EntryId,
-        path: String,
-    },
+    Removed { id: EntryId, path: String },
     /// A file, or a directory with everything below it, was renamed. Any previous entry at the new path is
     /// gone.
     Renamed {
@@ -58,15 +55,9 @@ pub enum TreeChange {
         file: Option<FileSummary>,
     },
     /// A link was created.
-    Linked {
-        id: EntryId,
-        path: String,
-    },
+    Linked { id: EntryId, path: String },
     /// A shared namespace was mounted.
-    Mounted {
-        id: EntryId,
-        path: String,
-    },
+    Mounted { id: EntryId, path: String },
 }
 
 /// The summary of a file's content in a change record.

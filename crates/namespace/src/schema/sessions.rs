@@ -131,9 +131,7 @@ pub enum Answer {
     /// A copy was marked as damaged, or the tenant no longer used it.
     Reported,
     /// A tenant was created or deleted.
-    Tenant {
-        id: TenantId,
-    },
+    Tenant { id: TenantId },
     /// A key, user or group was created.
     Key {
         /// The id of its principal.

@@ -336,10 +336,7 @@ pub enum Attribute {
     /// The client's name-value pairs, ordered by name.
     UserMetadata(Vec<(String, String)>),
     /// An ETag assigned by another protocol.
-    EntityTag {
-        protocol: String,
-        value: String,
-    },
+    EntityTag { protocol: String, value: String },
     /// A checksum of the whole file.
     Checksum {
         /// For example `sha256` or `crc32c`.

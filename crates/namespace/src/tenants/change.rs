@@ -46,20 +46,11 @@ pub enum Change {
         access: Access,
     },
     /// Revokes a key.
-    RevokeKey {
-        tenant: TenantId,
-        name: String,
-    },
+    RevokeKey { tenant: TenantId, name: String },
     /// Sets a tenant's quota.
-    SetQuota {
-        tenant: TenantId,
-        quota: Quota,
-    },
+    SetQuota { tenant: TenantId, quota: Quota },
     /// Changes a tenant's users or groups.
-    People {
-        tenant: TenantId,
-        change: PeopleChange,
-    },
+    People { tenant: TenantId, change: PeopleChange },
     /// Creates a key for a tenant or a user. Supersedes [`Change::CreateKey`].
     MakeKey(NewKey),
     /// Replaces a key's secret.
@@ -71,13 +62,9 @@ pub enum Change {
         overlap_ms: u64,
     },
     /// Suspends a tenant. Until it is resumed, its keys are refused and everything that it shares is hidden.
-    SuspendTenant {
-        tenant: TenantId,
-    },
+    SuspendTenant { tenant: TenantId },
     /// Resumes a suspended tenant.
-    ResumeTenant {
-        tenant: TenantId,
-    },
+    ResumeTenant { tenant: TenantId },
     /// Renames a tenant.
     RenameTenant {
         tenant: TenantId,
@@ -87,9 +74,7 @@ pub enum Change {
     /// Creates or changes a shared namespace. Any principal that acts for a tenant may create one.
     Space(ChangeSpace),
     /// Sets the cluster's charging mode.
-    SetCharging {
-        mode: Charging,
-    },
+    SetCharging { mode: Charging },
     /// Sets a directory's encryption policy.
     Encryption(SetEncryption),
     /// Sets a directory's chunking policy.

@@ -21,42 +21,22 @@ const IN_TABLES: [(&str, &str); 3] = [
 pub enum SettingsError {
     /// The file is missing or unreadable.
     #[error("the settings {} can't be read: {source}", .path.display())]
-    Io {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    Io { path: PathBuf, source: std::io::Error },
     /// The file is not valid TOML.
     #[error("the settings {} are not understood: {source}", .path.display())]
-    NotToml {
-        path: PathBuf,
-        source: Box<toml::de::Error>,
-    },
+    NotToml { path: PathBuf, source: Box<toml::de::Error> },
     /// A setting matches no flag of the command.
     #[error("{}: there is no setting {name:?} of `hay {role}`; see `hay help {role}`", .path.display())]
-    Unknown {
-        path: PathBuf,
-        name: String,
-        role: String,
-    },
+    Unknown { path: PathBuf, name: String, role: String },
     /// A setting appears twice, for example spelled with `-` and with `_`.
     #[error("{}: {name:?} stands there twice", .path.display())]
-    Twice {
-        path: PathBuf,
-        name: String,
-    },
+    Twice { path: PathBuf, name: String },
     /// A single-valued setting was given a list.
     #[error("{}: {name:?} takes one value, not {count}", .path.display())]
-    Several {
-        path: PathBuf,
-        name: String,
-        count: usize,
-    },
+    Several { path: PathBuf, name: String, count: usize },
     /// A value is not a string, integer, boolean or a list of these.
     #[error("{}: {name:?} must be text, a number, true or false, or a list of text", .path.display())]
-    Shape {
-        path: PathBuf,
-        name: String,
-    },
+    Shape { path: PathBuf, name: String },
 }
 
 /// Returns `command` with the values from the `--config` file as defaults of the selected subcommand.
