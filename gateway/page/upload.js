@@ -1,43 +1,43 @@
-// The page on which people upload files. tus-js-client sends all but small ones; this decides what goes when, and shows how far it is.
-// Names of files are set as text everywhere, never as HTML.
+// Browser upload page. Schedules uploads and shows their progress. tus-js-client sends all but small files.
+// File names are always inserted as text, never as HTML.
 
 const UPLOADS = new URL('/api/tus/', location).href;
 const FILES = '/api/nfs/files/';
-/** Browsers open six connections to a server: some are left for questions. */
+/** Maximum concurrent uploads. Browsers open six connections per server, and other requests need some. */
 const AT_ONCE = 4;
 const FILES_MAX = 10_000;
-/** Files of up to so many bytes come by one request each. */
+/** Files up to this size are uploaded with a single PUT. */
 const SMALL_BYTES_MAX = 256 * 1024;
-/** What is downloaded here is held in memory first. */
+/** Downloads are buffered in memory, so their size is limited. */
 const DOWNLOAD_BYTES_MAX = 256 * 2 ** 20;
-/** Milliseconds before each next try. As long as something gets through in between, they begin anew. */
+/** Delay before each retry, in milliseconds. The sequence restarts whenever an upload makes progress. */
 const RETRIES = [250, 1000, 2000, 5000, 10_000, ...Array(40).fill(15_000)];
-/** How often the page is drawn anew: thousands of small files must not wait for it. */
+/** Redraw interval. Redraws are batched so that they do not slow down thousands of small uploads. */
 const DRAW_MS = 250;
-/** In front of what tus-js-client keeps of unfinished uploads in this browser. */
+/** Prefix of the fingerprints under which tus-js-client stores unfinished uploads in this browser. */
 const MARK = 'hay-';
 const KEPT_DAYS = 30;
 
 const $ = (id) => document.getElementById(id);
-/** The files by their paths, in the order in which they came. */
+/** Transfers by path, in the order they were added. */
 const transfers = new Map();
-/** Those that look otherwise than they are shown. */
+/** Transfers whose rows need a redraw. */
 const changed = new Set();
 let token = '';
-/** Whose token it was last, as the server says. */
+/** The `whoami` response for the most recently accepted token. */
 let who = {};
-/** What a link has said, and nobody has confirmed yet. */
+/** The token and path from a link, awaiting the user's confirmation. */
 let offer;
 
-/** What is kept until the tab is closed. Browsers may forbid it: then it is forgotten with the page. */
+/** Per-tab storage. If the browser blocks `sessionStorage`, values last only until the page is unloaded. */
 let tab = { getItem: () => null, setItem: () => {} };
 try {
   tab = sessionStorage;
-} catch { /* as said above */ }
+} catch { /* Keep the no-op fallback. */ }
 
-/* What goes wrong. */
+/* Errors. */
 
-/** What HEAD can't say in words. */
+/** Messages by status for responses to HEAD, which have no error body. */
 const WORDLESS = {
   401: 'The token is not accepted any more.',
   403: 'The token may not store this there.',
@@ -50,7 +50,7 @@ class Problem extends Error {
     Object.assign(this, { status, code });
   }
 
-  /** Of an answer that is no success. */
+  /** Creates a `Problem` from an HTTP error response. */
   static answered(status, body) {
     try {
       const { code, message } = JSON.parse(body).error;
@@ -60,7 +60,7 @@ class Problem extends Error {
     }
   }
 
-  /** Of what tus-js-client reports. */
+  /** Creates a `Problem` from a tus-js-client error. */
   static reported(error) {
     if (error.causingError instanceof Problem) return error.causingError;
     const answer = error.originalResponse;
@@ -68,7 +68,7 @@ class Problem extends Error {
     return new Problem(error.originalRequest ? 'The server can’t be reached.' : error.message);
   }
 
-  /** Whether it may pass by itself. */
+  /** True if the error may be transient, so that a retry can succeed. */
   get passes() {
     const { status, code } = this;
     return code === 'upload_conflict' || status === 408 || status > 500 || (status === 0 && code === '');
@@ -87,7 +87,7 @@ async function ask(path, options = {}, as = token) {
   throw Problem.answered(answer.status, await answer.text());
 }
 
-/* Words. */
+/* Text formatting. */
 
 function bytes(count) {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -105,26 +105,29 @@ function time(seconds) {
   return minutes < 60 ? `${minutes} min` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
 }
 
-/** How fast it goes, and what time is left. */
+/** Formats the transfer rate and the estimated time remaining. */
 function pace(speed, left) {
   return speed > 100 && left > 0 ? ` · ${bytes(speed)}/s · ${time(left / speed)} left` : '';
 }
 
-/** What the server says is no whole sentence. */
+/** Turns a server error message into a sentence: capitalized, with final punctuation. */
 const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${/[.!?]$/.test(text) ? '' : '.'}`;
 const files = (count) => `${count} ${count === 1 ? 'file' : 'files'}`;
 const encoded = (path) => path.split('/').map(encodeURIComponent).join('/');
-/** As a shell takes it. */
+/** Quotes text for a POSIX shell. */
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
-/** For those who don't see the page. */
+/** Announces text to screen readers. */
 const tell = (text) => Object.assign($('news'), { textContent: text });
 
-/* One file. */
+/* Single-file transfers. */
 
 const GONE = 'The file was changed or removed since it was added. Add it again.';
 
-/** A small file on its way, with those parts of tus.Upload that are used here. An upload by tus is several times the work for the server. */
+/**
+ * Uploads a small file with one PUT, because a tus upload costs the server several times as much. Implements
+ * the part of the `tus.Upload` interface that this page uses.
+ */
 class Put {
   options = {};
 
@@ -136,7 +139,7 @@ class Put {
     const { transfer, conditions, key } = this;
     const { file, path } = transfer;
     const { signal } = this.sending = new AbortController();
-    // Under its key it is stored once, however often it is sent.
+    // The idempotency key ensures that retries store the file only once.
     const headers = { ...conditions, 'Idempotency-Key': key, ...(file.type && { 'Content-Type': file.type }) };
     for (const pause of [...RETRIES, 0]) {
       try {
@@ -166,7 +169,7 @@ class Put {
 }
 
 const IN_WORK = ['waiting', 'running', 'asking'];
-/** What can be done about a file, by its state: the words on the buttons, and the methods behind them. */
+/** The actions available in each transfer state, as a map from button label to method name. */
 const ACTIONS = {
   waiting: { Pause: 'pause', Cancel: 'cancel' },
   running: { Pause: 'pause', Cancel: 'cancel' },
@@ -180,7 +183,7 @@ const ACTIONS = {
 class Transfer {
   constructor(file, path) {
     Object.assign(this, { file, path, sent: 0, counted: 0 });
-    // The same file for the same place is known again by this when the page was loaded anew.
+    // Fingerprint that identifies the same file and destination after a page reload.
     this.mark = `${MARK}${file.size}-${file.lastModified}-${encodeURIComponent(path)}`;
     this.row = $('row').content.firstElementChild.cloneNode(true);
     const cut = path.lastIndexOf('/') + 1;
@@ -216,7 +219,7 @@ class Transfer {
     if (!this.row.isConnected) $('list').append(this.row);
   }
 
-  /** The buttons for what can be done now. */
+  /** Renders the action buttons for the current state. */
   offer() {
     this.drawn = this.state;
     const actions = this.part('.actions');
@@ -257,9 +260,9 @@ class Transfer {
       onAfterResponse: (request, answer) => {
         const status = answer.getStatus();
         if (request.getMethod() !== 'HEAD' || status === 404) return;
-        // The library would take any refusal for an upload that is no more, and send all of it once again.
+        // The library would treat any rejection as a missing upload and send the whole file again.
         if (status >= 400) throw Problem.answered(status);
-        // What was sent before the line broke may not have come.
+        // Bytes sent before the connection dropped may not have arrived, so use the server's offset.
         this.sent = this.counted = Number(answer.getHeader('Upload-Offset'));
       },
       onShouldRetry: (error) => {
@@ -276,7 +279,7 @@ class Transfer {
     });
   }
 
-  /** Nothing is replaced that nobody was asked about. */
+  /** Returns the precondition headers that prevent overwriting a file without the user's consent. */
   conditions() {
     if (this.seen) return { 'If-Match': this.seen };
     return this.replaces || $('policy').value === 'replace' ? {} : { 'If-None-Match': '*' };
@@ -287,12 +290,12 @@ class Transfer {
     if (request.getMethod() === 'POST') {
       for (const [name, value] of Object.entries(this.conditions())) request.setHeader(name, value);
     }
-    // After a fault: was it the file? To the library that looks like a broken line.
+    // After an error, check that the file is readable. The library reports read errors as network errors.
     if (request.getMethod() === 'PATCH' && this.note) {
       await this.file.slice(0, 1).arrayBuffer().catch(() => {
         throw new Problem(GONE, 0, 'unreadable');
       });
-      // What was paused meanwhile is never sent.
+      // If the transfer was paused during the check, block forever so that the request is not sent.
       if (this.state !== 'running') await new Promise(() => {});
     }
   }
@@ -317,12 +320,12 @@ class Transfer {
     next();
   }
 
-  /** Something stands at its path: what is to be done? */
+  /** Handles an existing file at the destination: applies the conflict policy or asks the user. */
   async taken() {
     let words = 'There is a file of this name already';
     try {
       const { headers } = await ask(FILES + encoded(this.path), { method: 'HEAD' });
-      // Proxies that compress make it a weak one, which never matches.
+      // A compressing proxy makes the ETag weak, and a weak ETag never satisfies `If-Match`.
       this.found = headers.get('ETag')?.replace(/^W\//, '');
       const [size, when] = [headers.get('Content-Length'), new Date(headers.get('Last-Modified'))];
       words += `: ${bytes(Number(size))}, of ${when.toLocaleString()}`;
@@ -335,7 +338,7 @@ class Transfer {
     next();
   }
 
-  /** Does what was said about all of them. */
+  /** Applies the page-wide conflict policy. Returns false if the policy is to ask. */
   settle() {
     const policy = $('policy').value;
     if (policy !== 'ask') this[policy]();
@@ -344,7 +347,7 @@ class Transfer {
 
   async replace() {
     await this.giveUp();
-    // What was shown is replaced, and nothing that came after it.
+    // Replace only the version that was shown to the user, not a later one.
     Object.assign(this, { seen: this.found, replaces: true });
     this.resume();
   }
@@ -376,13 +379,13 @@ class Transfer {
     next();
   }
 
-  /** Takes back what the server has of it. */
+  /** Aborts the upload and deletes its partial data from the server. */
   async giveUp() {
     const { upload } = this;
     Object.assign(this, { upload: undefined, sent: 0 });
     if (!upload) return;
     upload.options.retryDelays = null;
-    // Where that fails, the server forgets it in a week.
+    // If this fails, the server expires the upload after a week.
     await upload.abort(true).catch(() => {});
   }
 
@@ -391,7 +394,7 @@ class Transfer {
     try {
       const answer = await ask(FILES + encoded(this.path));
       const link = document.createElement('a');
-      // Of no type that a browser would show: whatever it holds, it is only saved.
+      // Use a generic type so that the browser saves the content and never renders it.
       link.href = URL.createObjectURL(new Blob([await answer.arrayBuffer()], { type: 'application/octet-stream' }));
       link.download = this.path.split('/').pop();
       link.click();
@@ -403,11 +406,11 @@ class Transfer {
   }
 }
 
-/* All files. */
+/* Scheduling and overall progress. */
 
 const all = (...states) => [...transfers.values()].filter(({ state }) => states.includes(state));
 
-/** Starts what there is room for. */
+/** Starts waiting transfers, up to the concurrency limit. */
 function next() {
   const room = token ? AT_ONCE - all('running').length : 0;
   all('waiting').slice(0, Math.max(room, 0)).forEach((transfer) => transfer.start());
@@ -432,7 +435,7 @@ function total() {
 
 let drawnAt = 0;
 
-/** Shows all that has changed. */
+/** Redraws the changed and running transfers, and the totals. */
 function draw() {
   const running = all('running');
   const seconds = (performance.now() - drawnAt) / 1000;
@@ -440,7 +443,7 @@ function draw() {
     drawnAt = performance.now();
     for (const transfer of running) {
       const speed = Math.max(0, transfer.sent - transfer.counted) / seconds;
-      // Evenly enough to be read.
+      // A moving average keeps the displayed rate steady enough to read.
       transfer.speed = transfer.speed ? transfer.speed * 0.9 + speed * 0.1 : speed;
       transfer.counted = transfer.sent;
     }
@@ -459,13 +462,13 @@ setInterval(draw, DRAW_MS);
 
 /* Adding files. */
 
-/** Files with their paths below the folder that is chosen. */
+/** Queues `[file, path]` pairs. Paths are relative to the selected destination folder. */
 async function add(found) {
   const names = $('folder').value.split('/').filter(Boolean);
   const folder = names.map((name) => `${name}/`).join('');
   $('add-problem').textContent = '';
   try {
-    // Browsers would follow them, out of the files and into other calls.
+    // The browser would resolve these segments in the URL, and the request could reach another endpoint.
     if (names.some((name) => name === '.' || name === '..')) throw new Problem('No folder is named “.” or “..”.');
     for await (const [file, name] of found) {
       const path = folder + name;
@@ -484,7 +487,7 @@ async function add(found) {
   next();
 }
 
-/** What was dropped, with all that is in folders. */
+/** Yields `[file, path]` for a dropped file, or recursively for every file in a dropped folder. */
 async function* within(entry, front = '') {
   const asked = (ask) => new Promise(ask).catch(() => {
     throw new Problem(`${front}${entry.name} can’t be read.`);
@@ -495,7 +498,7 @@ async function* within(entry, front = '') {
   }
   const reader = entry.createReader();
   for (;;) {
-    // A folder comes in parts.
+    // `readEntries` returns a folder's entries in batches.
     const some = await asked((done, failed) => reader.readEntries(done, failed));
     if (!some.length) return;
     for (const one of some) yield* within(one, `${front}${entry.name}/`);
@@ -513,7 +516,7 @@ for (const [button, input] of [['choose-files', 'files'], ['choose-folder', 'dir
   $(button).addEventListener('click', () => $(input).click());
   $(input).addEventListener('change', async ({ target }) => {
     const chosen = [...target.files].map((file) => [file, file.webkitRelativePath || file.name]);
-    // So that the same can be chosen once more.
+    // Reset the input so that the same files can be selected again.
     target.value = '';
     await add(chosen);
   });
@@ -533,7 +536,7 @@ addEventListener('drop', (event) => {
   if (!hasFiles(event)) return;
   event.preventDefault();
   $('zone').classList.remove('over');
-  // They can be asked for only now.
+  // Dropped items are accessible only during the event handler.
   const items = [...event.dataTransfer.items].filter(({ kind }) => kind === 'file');
   const found = items.map((item) => ({ entry: item.webkitGetAsEntry?.(), file: item.getAsFile() }));
   if (!$('room').hidden) add(dropped(found));
@@ -545,7 +548,7 @@ $('folder').addEventListener('input', () => {
 });
 $('policy').addEventListener('change', () => all('asking').forEach((transfer) => transfer.settle()));
 function pauseAll() {
-  // Those that wait first: nothing starts in the place of what is paused.
+  // Pause waiting transfers first, or they would start as the running ones are paused.
   [...all('waiting'), ...all('running')].forEach((transfer) => transfer.pause());
 }
 $('pause-all').addEventListener('click', pauseAll);
@@ -564,7 +567,7 @@ addEventListener('beforeunload', (event) => {
   if (all(...IN_WORK).length) event.preventDefault();
 });
 
-/* What was begun before, as tus-js-client has kept it. */
+/* Unfinished uploads from earlier visits, as stored by tus-js-client. */
 
 async function unfinished() {
   if (!tus.canStoreURLs) return [];
@@ -589,7 +592,7 @@ async function before() {
 $('forget').addEventListener('click', async () => {
   for (const { uploadUrl, urlStorageKey } of await unfinished()) {
     const headers = { Authorization: `Bearer ${token}` };
-    // One that is no more, or another's, is forgotten here alone.
+    // If the upload no longer exists or belongs to another user, only the local record is removed.
     await tus.Upload.terminate(uploadUrl, { headers, retryDelays: null }).catch(() => {});
     await tus.defaultOptions.urlStorage.removeUpload(urlStorageKey);
   }
@@ -597,15 +600,15 @@ $('forget').addEventListener('click', async () => {
   $('choose-files').focus();
 });
 
-/* The token. */
+/* Authentication. */
 
-/** Whose a token is. */
+/** Returns the identity that a token belongs to. */
 async function holder(candidate) {
   if (!/^[\x21-\x7e]+$/.test(candidate)) throw new Problem('A token has neither spaces nor special characters.');
   return (await ask('/api/nfs/whoami', {}, candidate)).json();
 }
 
-/** Who has what is put into a folder. */
+/** Describes the tenant or shared namespace that owns files uploaded to `folder`. */
 function whose(folder, { tenant_name: tenant }) {
   const [first = '', second] = folder.split('/').filter(Boolean);
   if (first.startsWith('tenant:')) return `tenant ${first.slice('tenant:'.length)}`;
@@ -618,7 +621,8 @@ async function enter(candidate) {
   try {
     const last = who.tenant;
     who = await holder(candidate);
-    // What was meant for one tenant doesn't go to another: neither now, nor by itself once the line is back.
+    // Files queued for one tenant must not go to another, either now or by an automatic retry when the
+    // browser comes back online.
     if (last && last !== who.tenant) {
       pauseAll();
       all('asking').forEach((transfer) => transfer.pause());
@@ -639,7 +643,7 @@ async function enter(candidate) {
   }
 }
 
-/** Asks for another token, and says why. */
+/** Signs out and prompts for another token, showing `why` as the reason. */
 function leave(why = '') {
   token = '';
   tab.setItem('token', '');
@@ -649,7 +653,7 @@ function leave(why = '') {
   $('token').focus();
 }
 
-/** Has files go into a folder, as the holder of a token. */
+/** Sets the destination folder to `path` and signs in with the token `given`. */
 function settle(given, path) {
   if (path) {
     $('folder').value = path;
@@ -660,7 +664,7 @@ function settle(given, path) {
   else if (given !== token) enter(given);
 }
 
-/** `#token=…&path=…`: taken out of the address, so that it is neither seen nor passed on. */
+/** Reads `#token=…&path=…` and removes it from the URL, so that the token is not displayed or shared. */
 function arrive() {
   const said = new URLSearchParams(location.hash.slice(1));
   if (said.size) history.replaceState(null, '', location.pathname + location.search);
@@ -670,7 +674,7 @@ function arrive() {
     settle(given, path);
     return;
   }
-  // Anybody can make a link to here. Whoever has a token already goes on as before, until he says otherwise.
+  // Links are untrusted. If the tab already has a token, keep it and the folder until the user confirms.
   settle(had, folder);
   propose({ given, path });
 }
@@ -681,7 +685,7 @@ async function propose(said) {
   let owner = 'somebody whom the server does not know';
   try {
     owner = whose(folder, await holder(said.given));
-  } catch { /* as said above */ }
+  } catch { /* Keep the default description. */ }
   if (offer !== said) return;
   $('offered').textContent = `${owner}, into the folder ${folder}`;
   $('offer').hidden = false;

@@ -121,17 +121,17 @@ fn write_rpcs(out: &mut String, services: &[Service]) -> std::fmt::Result {
     let names_of = names(&|s, m| format!("Self::{}{} => {:?},", s.name, m.name, m.function));
     writeln!(
         out,
-        "/// Every method of every inner service.
+        "/// The methods of all internal RPC services.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Rpc {{
         {variants}
         }}
         impl Rpc {{
-            /// All of them, each at its index.
+            /// All methods, indexed by discriminant.
             pub const ALL: &'static [Rpc] = &[{list}];
-            /// The service, in snake case.
+            /// Returns the service name in snake case.
             pub fn service(self) -> &'static str {{ match self {{ {services_of} }} }}
-            /// The method, in snake case.
+            /// Returns the method name in snake case.
             pub fn name(self) -> &'static str {{ match self {{ {names_of} }} }}
         }}"
     )
@@ -202,10 +202,11 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
     let small_init = configured("small");
     writeln!(
         out,
-        "/// The `{name}` service at the other end of connections: small calls share a stream, and streams take the bulk connection.
+        "/// Network client for the `{name}` service. Small unary calls are multiplexed over one stream.
+        /// Streaming calls use the bulk connection.
         pub struct Remote{name} {{ calls: Calls, small: {client}<UnaryChannel>{bulk_field} }}
         impl Remote{name} {{
-            /// Over `small` for unary calls and `bulk` for streams.
+            /// Creates a client that uses `small` for unary calls and `bulk` for streaming calls.
             pub fn new(small: UnaryChannel, {bulk}: Channel) -> Self {{
                 let calls = Calls::new(small.clone(), \"/haystore.v1.{name}/Carry\");
                 Self {{ calls, small: {small_init}{bulk_init} }}
@@ -246,7 +247,7 @@ fn write_begin(out: &mut String, service: &Service) -> std::fmt::Result {
     let Service { name, module, .. } = service;
     writeln!(
         out,
-        "/// Begins calls of the `{name}` service that came by a stream which they share.
+        "/// Returns the dispatcher for `{name}` calls that arrive on a multiplexed stream.
         fn begin_{module}<S: {} + ?Sized>(service: Arc<Layered<S, Arc<Guard>>>) -> Begin {{
             Arc::new(move |method, call| {{
                 let service = service.clone();
@@ -269,16 +270,17 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
     let fixed = service.fixed_trait();
     writeln!(
         out,
-        "/// The `{name}` service in this process, called as `peer`: client layer, guard, core; no codec.
+        "/// Returns an in-process `{name}` client that calls as `peer`. Calls pass through the client
+        /// layer and `guard` to `core` without serialization.
         pub fn direct_{module}<S: {fixed} + ?Sized>(core: Arc<S>, guard: Arc<Guard>, peer: Peer) -> Dyn{name} {{
             Arc::new(Layered {{ inner: core, layer: Both(Sign::in_process(peer), guard) }})
         }}
-        /// The `{name}` service over connections, with `credentials`.
+        /// Returns a network client for the `{name}` service that authenticates with `credentials`.
         pub fn remote_{module}(channels: Channels, credentials: Credentials) -> Dyn{name} {{
             let remote = Arc::new(Remote{name}::new(channels.small, channels.bulk));
             Arc::new(Layered {{ inner: remote, layer: Sign::wire(credentials) }})
         }}
-        /// The `{name}` service behind its guard, to be added to a tonic server.
+        /// Wraps the `{name}` service in `guard`, ready to be added to a tonic server.
         pub fn serve_{module}<S: {fixed} + ?Sized>(
             core: Arc<S>, guard: Arc<Guard>,
         ) -> Gate<v1::{module}_server::{name}Server<Layered<S, Arc<Guard>>>> {{

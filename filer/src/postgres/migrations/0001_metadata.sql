@@ -1,10 +1,12 @@
--- The metadata of the filers. `value` is the row as every engine holds it (docs/formats/metadata.md); the columns beside it say what is
--- in it. The column that a table is partitioned or could be distributed by stands in front of every key.
+-- Filer metadata. `value` holds the row in the encoding that all engines use (docs/formats/metadata.md). The
+-- other non-key columns expose fields of it for queries. Each primary key starts with the column by which the
+-- table is partitioned or could be distributed.
 
 CREATE TABLE metadata (key bytea PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE queues (key bytea PRIMARY KEY, value bytea NOT NULL);
 
--- Rows that change with every command find room where they are: an entry for a new place in the index would conflict with all who read there.
+-- Rows that every command updates use a low fillfactor, so that updates stay on the same page. Otherwise an
+-- update would add an index entry, which conflicts with every transaction that reads that index page.
 CREATE TABLE tenants (tenant_id uuid PRIMARY KEY, value bytea NOT NULL, name text NOT NULL) WITH (fillfactor = 20);
 CREATE TABLE tenant_usage (
     tenant_id uuid PRIMARY KEY,
@@ -12,7 +14,7 @@ CREATE TABLE tenant_usage (
     logical_bytes bigint NOT NULL,
     files bigint NOT NULL
 ) WITH (fillfactor = 20);
--- How many changes a tenant's tree has had, and what they were.
+-- Change feed: `feeds` holds each tenant's change count, and `changes` holds the changes.
 CREATE TABLE feeds (tenant_id uuid PRIMARY KEY, value bytea NOT NULL) WITH (fillfactor = 20);
 CREATE TABLE changes (
     tenant_id uuid NOT NULL,
@@ -27,7 +29,7 @@ CREATE TABLE tenant_keys (
     PRIMARY KEY (tenant_id, name)
 );
 
--- Paths are bytes: they sort as S3 wants them, whatever the collation of the database.
+-- Paths are bytea so that they sort bytewise, as S3 requires, regardless of the database collation.
 CREATE TABLE files (
     tenant_id uuid NOT NULL,
     path bytea NOT NULL,
@@ -40,7 +42,7 @@ CREATE TABLE files (
     PRIMARY KEY (tenant_id, path)
 ) PARTITION BY HASH (tenant_id);
 
--- What a tenant counts on: how often, and which copy it reads.
+-- The contents that each tenant references, with the reference count and the copy that the tenant reads.
 CREATE TABLE content_references (
     tenant_id uuid NOT NULL,
     content_hash bytea NOT NULL,
@@ -80,7 +82,7 @@ CREATE TABLE manifest_chunks (
     PRIMARY KEY (tenant_id, place)
 ) PARTITION BY HASH (tenant_id);
 
--- How far a session has come is the sequence of its last answer.
+-- A session's progress is the sequence number of its latest reply in `answers`.
 CREATE TABLE sessions (session_id uuid PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE answers (
     session_id uuid NOT NULL,
@@ -96,7 +98,7 @@ CREATE TABLE idempotency_keys (
     PRIMARY KEY (principal_id, key)
 );
 
--- One row for each lane of commands: what counts is their sum.
+-- One row per command lane. A counter's value is the sum over all rows.
 CREATE TABLE counters (
     stripe bigint PRIMARY KEY,
     contents_owned bigint NOT NULL,
@@ -110,10 +112,10 @@ CREATE TABLE counters (
     sessions bigint NOT NULL
 );
 
--- Whose metadata this is, and since when it is elsewhere.
+-- The cluster that owns this metadata, and the time the metadata was moved out, if it was.
 CREATE TABLE cluster (cluster_id uuid PRIMARY KEY, left_at timestamptz);
 
--- Which filers there are, and which of them does the background's work.
+-- The known filers, and the lease that determines which one runs the background jobs.
 CREATE TABLE filers (filer_id bigint PRIMARY KEY, address text NOT NULL, seen_at timestamptz NOT NULL);
 CREATE TABLE leases (
     name text PRIMARY KEY,
@@ -122,7 +124,7 @@ CREATE TABLE leases (
     ends_at timestamptz NOT NULL
 );
 
--- Who counts on a content, over all tenants. It reads all references: for reports.
+-- Reference counts per content across all tenants. Scans all references, so it is meant for reports.
 CREATE VIEW content_refs AS
 SELECT
     encode(content_hash, 'hex') AS content_hash,

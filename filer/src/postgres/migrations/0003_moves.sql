@@ -1,2 +1,3 @@
--- By which move the metadata left, where it did (`left_at`). The directory that has it instead notes the same number.
+-- The id of the move that exported the metadata, if `left_at` is set. The destination directory records the
+-- same id.
 ALTER TABLE cluster ADD COLUMN move_id uuid;

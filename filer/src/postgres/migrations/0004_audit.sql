@@ -1,4 +1,5 @@
--- The audit log (docs/design/access-control.md). `place`: the byte of a stream, and the number of a record in 8 bytes. The cluster's own records have a tenant of zeros.
+-- The audit log (docs/design/access-control.md). `place` is a 1-byte stream id followed by an 8-byte record
+-- number. Cluster-level records have an all-zero tenant id.
 CREATE TABLE audit_records (
     tenant_id uuid NOT NULL,
     place bytea NOT NULL,

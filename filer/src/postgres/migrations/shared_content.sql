@@ -1,10 +1,10 @@
--- Which tenants have a content in common. Not partitioned, so that nobody looks into every partition for it. It finds candidates: who may
--- read what is decided elsewhere.
+-- Index of the tenants that share each content. It is unpartitioned so that a lookup need not search every
+-- partition. It only finds candidates and never decides access.
 CREATE TABLE IF NOT EXISTS shared_content_index (
     content_hash text NOT NULL,
     owner_tenant_id uuid NOT NULL,
     shared_with_tenants uuid[] NOT NULL DEFAULT '{}',
-    -- Empty where nobody granted anything, and the tenants only use one copy.
+    -- NULL if no access was granted and the tenants only use the same copy.
     share_type text CHECK (share_type IN ('public', 'explicit', 'consortium')),
     created_at timestamptz NOT NULL DEFAULT now(),
     PRIMARY KEY (content_hash, owner_tenant_id)
@@ -12,10 +12,10 @@ CREATE TABLE IF NOT EXISTS shared_content_index (
 CREATE INDEX IF NOT EXISTS idx_shared_tenants ON shared_content_index USING GIN (shared_with_tenants);
 CREATE INDEX IF NOT EXISTS idx_shared_owner ON shared_content_index (owner_tenant_id);
 
--- How far the way to it is gone: one row.
+-- A single row that records progress in enabling the index.
 CREATE TABLE IF NOT EXISTS shared_content_steps (
     id boolean PRIMARY KEY DEFAULT true CHECK (id),
-    -- The last copy that was looked at; empty before the first.
+    -- Cursor of the fill: the last copy scanned. The hash is empty before the first copy.
     filled_hash bytea NOT NULL DEFAULT '',
     filled_copy uuid NOT NULL DEFAULT '00000000-0000-0000-0000-000000000000',
     is_filled boolean NOT NULL DEFAULT false,

@@ -1,4 +1,4 @@
-"""Stores a file by a public client of tus: half of it, and the rest by another uploader that knows no more than its URL."""
+"""Uploads half of a file with a third-party tus client, then resumes from the URL with a new uploader."""
 
 import os
 import sys
