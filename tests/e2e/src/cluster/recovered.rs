@@ -120,6 +120,11 @@ async fn cluster_two_volumes_of_one_number_are_merged_and_lose_nothing() {
         forget_places(&mut cluster).await;
         files.extend(store(&cluster, name, seed + files.len() as u64).await);
     }
+    // The masters seal a volume whose id is in use elsewhere if its last heartbeat showed it empty.
+    eventually("the masters know that a small and a large volume hold files", START_WITHIN, || {
+        let used = copied(&cluster);
+        if used.len() >= 2 { Ok(()) } else { Err(format!("{used:?}")) }
+    });
     cluster.start_one("volume-server-1");
     cluster.wait_whole().await;
     let merge =
