@@ -7,8 +7,6 @@ ONCE ?=
 PREFIX ?= /usr/local
 DESTDIR ?=
 CARGO = cargo --locked
-# Most end-to-end tests wait for processes, so more tests than cores run at once.
-TEST_THREADS ?= $(shell n=$$(nproc 2>/dev/null || echo 2); [ $$n -gt 6 ] && echo $$n || echo 6)
 
 .NOTPARALLEL:
 .PHONY: help run cluster build install package check test soak setup setup-tests lint lint-scripts fmt deny
@@ -37,11 +35,8 @@ package: build ## Write a tarball, a .deb and the debug symbols to target/packag
 check: setup-tests ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
 	@sh scripts/check.sh '$(P)' '$(T)'
 
-test: lint ## Lint and test everything, as CI does
-	$(CARGO) build --profile ci --workspace --lib --bins --tests
-	@sh scripts/dependency-cache.sh save ci
-	@RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --profile ci --workspace --no-fail-fast \
-	    || { echo "To repeat one test with the same build: cargo test --profile ci -p CRATE TEST_NAME" >&2; exit 1; }
+test: lint-scripts ## Lint and test everything, as CI does
+	@bash scripts/test.sh
 
 soak: setup-tests build ## Run the tests at full size, and print their timing statistics
 	HAY_SOAK=1 $(CARGO) test --release -p hay-e2e -- --nocapture

@@ -163,7 +163,8 @@ impl Engine for Stored {
 /// Runs the same random histories on every engine, checking each reply against the reference model.
 fn lives_random_histories(mode: PathIndexMode) {
     let mut operations = 0;
-    for seed in 1000..1032 {
+    let seeds = hay_simulated_disk::seed_count(32) as usize;
+    for seed in (1000..).take(seeds) {
         let run = std::panic::catch_unwind(|| {
             let dir = tempfile::tempdir().unwrap();
             let mut stored = Stored::open_in(mode, &dir.path().join("filer"));
@@ -174,7 +175,7 @@ fn lives_random_histories(mode: PathIndexMode) {
         });
         operations += run.unwrap_or_else(|_| panic!("{mode}, seed {seed}"));
     }
-    assert!(operations >= 10_000, "{operations}");
+    assert!(operations >= seeds * 10_000 / 32, "{operations}");
 }
 
 #[test]

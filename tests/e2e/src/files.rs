@@ -81,7 +81,7 @@ async fn files_of_a_real_system_come_back_byte_for_byte() {
     let _turn = heavy().await;
     let holder = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
     let mut server = Server::start();
-    let wanted = amount("HAY_FILES", 3_000, 20_000) as usize;
+    let wanted = amount("HAY_FILES", 1_000, 20_000) as usize;
     let mut files = 0;
     if soaking() {
         for (name, source) in sources() {
@@ -89,7 +89,7 @@ async fn files_of_a_real_system_come_back_byte_for_byte() {
         }
     } else {
         let corpus = holder.path().join("corpus");
-        sample(&corpus, wanted + wanted / 3, 600 << 20);
+        sample(&corpus, wanted + wanted / 3, 100 << 20);
         make_odd_ones(&corpus);
         files += round_trip(&server, &corpus, "corpus", &holder.path().join("back")).0;
         // Repeat after a restart, to show that nothing was only in memory.

@@ -93,7 +93,8 @@ async fn memory_of_a_gateway_stays_bounded_in_a_cluster() {
 
 async fn stays_bounded(server: &Endpoint) {
     let seed = seed();
-    let bytes = amount("HAY_BIG_BYTES", 512 * MIB, 4096 * MIB);
+    // The file must exceed the bound, or buffering all of it would pass.
+    let bytes = amount("HAY_BIG_BYTES", BOUND + 16 * MIB, 4096 * MIB);
     let idle = server.memory_bytes("VmRSS");
 
     let alone = run(server, Pattern::new(seed, bytes), seed + 1).await;

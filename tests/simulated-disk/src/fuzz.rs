@@ -8,19 +8,24 @@ use std::ops::Range;
 
 use crate::Choices;
 
-/// The number of seeds to run: `usual`, or a tenth of it if `HAY_QUICK` is set, as it is under `make check`.
-pub fn seed_count(usual: u64) -> u64 {
-    if std::env::var_os("HAY_QUICK").is_some() { usual.div_ceil(10) } else { usual }
+/// The number of seeds to run: `full` under `make soak`, a twentieth under `make check`, otherwise a quarter.
+pub fn seed_count(full: u64) -> u64 {
+    let is_set = |name| std::env::var_os(name).is_some();
+    match (is_set("HAY_SOAK"), is_set("HAY_QUICK")) {
+        (true, _) => full,
+        (false, true) => full.div_ceil(20),
+        (false, false) => full.div_ceil(4),
+    }
 }
 
 /// Calls `run` once for each seed, and prints the seed if `run` panics.
 ///
 /// `HAY_SEEDS` overrides the number of seeds and `HAY_FIRST_SEED` the first one. `HAY_SEED` runs a single
 /// seed.
-pub fn each_seed(usual: u64, mut run: impl FnMut(&mut Choices)) {
+pub fn each_seed(full: u64, mut run: impl FnMut(&mut Choices)) {
     let one = told("HAY_SEED");
     let first = one.or_else(|| told("HAY_FIRST_SEED")).unwrap_or(0);
-    let count = if one.is_some() { 1 } else { told("HAY_SEEDS").unwrap_or(seed_count(usual)) };
+    let count = if one.is_some() { 1 } else { told("HAY_SEEDS").unwrap_or(seed_count(full)) };
     for seed in first..first.saturating_add(count) {
         let _is_printed = Seed(seed);
         run(&mut Choices::seeded(seed));

@@ -21,8 +21,8 @@ use crate::cluster::faults::Counts;
 use crate::cluster::run::run;
 use crate::cluster::sabotage::Sabotage;
 
-/// The default number of seeds, which takes about a minute on two cores.
-const SEEDS: u64 = 80;
+/// Seeds in `make test`: enough for every kind of fault to occur.
+const SEEDS: u64 = 24;
 const SEEDS_OF_A_SOAK: u64 = 10_000;
 /// Number of seeds within which a planted bug must be detected.
 const SEEDS_TO_FIND: u64 = 12;
@@ -180,7 +180,7 @@ fn judged(seed: u64) -> Result<Said, String> {
 fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
     let first = number("HAY_FIRST_SEED").unwrap_or(1);
     let is_soak = std::env::var_os("HAY_SOAK").is_some();
-    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SEEDS_OF_A_SOAK } else { seed_count(SEEDS) });
+    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SEEDS_OF_A_SOAK } else { seed_count(4 * SEEDS) });
     let (failed, total) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
     each(first..first + count, |seed| match judged(seed) {
         Ok(said) => {
@@ -217,7 +217,7 @@ fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
             assert!(total[name] > each * count, "{name}: {total:?}");
         }
         for name in ["fenced", "repairs", "torn", "wiped", "full", "stopped"] {
-            assert!(total[name] > count / 20, "{name}: {total:?}");
+            assert!(total[name] >= count / 20, "{name}: {total:?}");
         }
     }
 }

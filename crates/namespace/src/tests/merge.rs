@@ -267,9 +267,9 @@ impl Race {
 
 #[test]
 fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_is_left() {
-    const SEEDS: u64 = 3_000;
+    let seeds = hay_simulated_disk::seed_count(3_000);
     let mut merged = 0;
-    for seed in 0..SEEDS {
+    for seed in 0..seeds {
         let (random, needles) = (StdRng::seed_from_u64(seed), BTreeSet::new());
         let mut race =
             Race { world: world(), random, needles, compared: Vec::new(), copies: 1_000, merged: 0 };
@@ -294,6 +294,6 @@ fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_i
         );
         merged += race.merged;
     }
-    println!("{merged} merges took effect in {SEEDS} histories");
-    assert!(merged > SEEDS);
+    println!("{merged} merges took effect in {seeds} histories");
+    assert!(merged > seeds);
 }

@@ -113,12 +113,14 @@ fn lives_random_histories(seeds: std::ops::Range<u64>) -> usize {
 
 #[test]
 fn random_histories_agree_with_the_reference_in_postgresql() {
+    let each = hay_simulated_disk::seed_count(16);
     let halves = std::thread::scope(|threads| {
-        let halves = [1000..1016, 1016..1032].map(|seeds| threads.spawn(|| lives_random_histories(seeds)));
+        let halves = [1000..1000 + each, 1000 + each..1000 + 2 * each]
+            .map(|seeds| threads.spawn(|| lives_random_histories(seeds)));
         halves.map(|half| half.join().expect("both halves"))
     });
     let operations: usize = halves.iter().sum();
-    assert!(operations >= 10_000, "{operations}");
+    assert!(operations as u64 >= each * 10_000 / 16, "{operations}");
 }
 
 fn commands(count: u64) -> Vec<Proposal> {

@@ -167,11 +167,12 @@ fn random_histories_agree_with_the_reference_on_a_group_of_three() {
         let run = |seed| std::panic::catch_unwind(|| lives_a_random_history(seed, steps));
         seeds.map(|seed| run(seed).unwrap_or_else(|_| panic!("seed {seed}"))).sum()
     };
+    let (short, long) = (hay_simulated_disk::seed_count(16), hay_simulated_disk::seed_count(2));
     let parts = std::thread::scope(|threads| {
         // The seeds that every engine runs, plus long histories with snapshot transfers and leader restarts.
-        let parts = [(1000..1016, 120), (1016..1032, 120), (2000..2002, 1_250)];
+        let parts = [(1000..1000 + short, 120), (1016..1016 + short, 120), (2000..2000 + long, 1_250)];
         parts.map(|(seeds, steps)| threads.spawn(move || live(seeds, steps))).map(|part| part.join().unwrap())
     });
     let operations: usize = parts.iter().sum();
-    assert!(operations >= 10_000, "{operations}");
+    assert!(operations as u64 >= short * 10_000 / 16, "{operations}");
 }

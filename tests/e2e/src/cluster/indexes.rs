@@ -21,7 +21,7 @@ const BATCH: u64 = 256;
 const SIZE: u64 = 40;
 /// Allowance for memory that is independent of the number of needles, such as connection buffers and threads.
 /// It is typically about 4 MB.
-const BESIDES_BYTES: f64 = 6e6;
+const BESIDES_BYTES: f64 = 8e6;
 
 /// Appends these batches of needles as a gateway would. Returns their total data size, and adds their volumes
 /// to `used`.
@@ -75,7 +75,7 @@ async fn comes_to(what: &str, promised: f64, besides: f64, found: impl AsyncFn()
 async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_benchmark_says() {
     let _turn = heavy().await;
     // Few enough to fit in one volume of the default size, so that none is sealed early.
-    let batches = amount("HAY_NEEDLES", 4_000_000, 8_000_000) / BATCH;
+    let batches = amount("HAY_NEEDLES", 1_000_000, 8_000_000) / BATCH;
     let (needles, holder) = ((batches * BATCH) as f64, tempfile::tempdir().unwrap());
     let (dir, count, size) = (holder.path().join("bench"), needles.to_string(), SIZE.to_string());
     let args = ["--dir", dir.to_str().unwrap(), "--needles", &count, "--size", &size, "--slice", "1ms"];

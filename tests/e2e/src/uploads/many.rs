@@ -94,7 +94,7 @@ async fn references(cluster: &mut Cluster, wanted: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_of_very_many_chunks_are_complete_soon() {
     let _turn = cluster_turn().await;
-    let count = amount("HAY_CHUNKS", u64::from(FILE_CHUNKS_MAX) / 16 + 70, FILE_CHUNKS_MAX.into());
+    let count = amount("HAY_CHUNKS", u64::from(FILE_CHUNKS_MAX) / 32 + 70, FILE_CHUNKS_MAX.into());
     let mut cluster = Cluster::start(SMALL).await;
     let environment = cluster.environment();
     let environment = environment.each_ref().map(|(name, value)| (*name, value.as_str()));

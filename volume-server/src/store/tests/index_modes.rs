@@ -315,7 +315,7 @@ async fn what_needles_take() {
 
 #[test]
 fn many_needles_take_little_memory() {
-    let count = std::env::var("HAY_NEEDLES").unwrap_or_else(|_| "1000000".to_owned());
+    let count = std::env::var("HAY_NEEDLES").unwrap_or_else(|_| "300000".to_owned());
     let test = "store::tests::index_modes::what_needles_take";
     // Use the same allocator settings as `hay`.
     for mode in ON_DISK {
