@@ -105,10 +105,7 @@ async fn files_of_a_real_system_come_back_byte_for_byte() {
         hay(&["diff", "-r", corpus.to_str().unwrap(), "/corpus"], &env).ok();
     }
     println!("{files} files in all");
-    assert!(
-        files >= wanted.min(if soaking() { wanted } else { 1_500 }),
-        "too few files on this machine: {files}"
-    );
+    assert!(files >= if soaking() { wanted } else { wanted / 2 }, "too few files on this machine: {files}");
 }
 
 pub(crate) fn make_odd_ones(corpus: &Path) {
