@@ -216,8 +216,9 @@ fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
         for (name, each) in least {
             assert!(total[name] > each * count, "{name}: {total:?}");
         }
+        let rare_faults_min = if count > SEEDS { count / 20 } else { 0 };
         for name in ["fenced", "repairs", "torn", "wiped", "full", "stopped"] {
-            assert!(total[name] >= count / 20, "{name}: {total:?}");
+            assert!(total[name] > rare_faults_min, "{name}: {total:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use hay_proto::v1;
 
 use super::members::admin;
 use crate::harness::{
-    Api, Cluster, Metrics, START_WITHIN, Shape, amount, eventually_async, hay_within, heavy,
+    Api, Cluster, Metrics, START_WITHIN, Shape, amount, eventually_async, hay_within, heavy, soaking,
 };
 
 const SERVER: &str = "volume-server-1";
@@ -21,7 +21,7 @@ const BATCH: u64 = 256;
 const SIZE: u64 = 40;
 /// Allowance for memory that is independent of the number of needles, such as connection buffers and threads.
 /// It is typically about 4 MB.
-const BESIDES_BYTES: f64 = 8e6;
+const BESIDES_BYTES: f64 = 6e6;
 
 /// Appends these batches of needles as a gateway would. Returns their total data size, and adds their volumes
 /// to `used`.
@@ -98,7 +98,8 @@ async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_
     let before = memory().await;
     let grown = async || (memory().await - before) / needles;
     data_bytes += fill(&cluster, FIRST..batches, &mut used).await;
-    let besides = BESIDES_BYTES / needles;
+    // The tolerance of 10% shrinks with the number of needles, but the variation of the fixed overhead does not.
+    let besides = (BESIDES_BYTES + if soaking() { 0.0 } else { 2e6 }) / needles;
     comes_to("memory, writable", promised("/memory_bytes_per_needle/writable"), besides, grown).await;
 
     let ids: Vec<&str> = used.iter().map(String::as_str).collect();
