@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::harness::{amount, hay, hay_within, shared_server, soaking};
+use crate::harness::{amount, hay, hay_within, shared_server};
 
 /// Memory held by appends in flight while a volume is filled.
 const BATCH_BYTES: f64 = 8e6;
@@ -15,7 +15,8 @@ const BESIDES_BYTES: f64 = 2e6;
 fn bench_store_stays_within_what_is_promised() {
     let holder = tempfile::tempdir().unwrap();
     let dir = holder.path().join("bench");
-    let needles = amount("HAY_NEEDLES", 1_000_000, 20_000_000).to_string();
+    // The benchmark reports the peak only from two million needles on.
+    let needles = amount("HAY_NEEDLES", 2_400_000, 20_000_000).to_string();
     let args = ["--needles", &needles, "--size", "40", "--slice", "20ms", "--json"];
     let args = [&["bench", "store", "--dir", dir.to_str().unwrap()], &args[..]].concat();
     let report = hay_within(Duration::from_secs(900), &args).ok().json();
@@ -27,7 +28,7 @@ fn bench_store_stays_within_what_is_promised() {
     let count = needles.parse::<f64>().unwrap();
     let (of_a_batch, besides) = (BATCH_BYTES / count, BESIDES_BYTES / count);
     for (path, least, most) in [
-        ("/memory_bytes_per_needle/writable", 9.0, 12.0 + if soaking() { 0.0 } else { of_a_batch }),
+        ("/memory_bytes_per_needle/writable", 9.0, 12.0),
         ("/memory_bytes_per_needle/sealed", 6.5 - besides, 7.0 + besides),
         ("/index_bytes_per_needle/writable", 9.0, 12.0),
         ("/index_bytes_per_needle/sealed", 6.5, 7.0),
