@@ -6,39 +6,48 @@
 set -u
 cd "$(dirname "$0")/.." || exit
 export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc-ci.sh
-threads=${TEST_THREADS:-$(($(nproc) > 6 ? $(nproc) : 6))}
+export RUST_TEST_THREADS=${TEST_THREADS:-$(($(nproc) > 6 ? $(nproc) : 6))}
 # Every command selects the whole workspace. Another selection would change features and rebuild crates.
 all=(--locked --profile ci --workspace)
+logs=${CARGO_TARGET_DIR:-target}/ci
 
-end_to_end() {
-    RUST_TEST_THREADS=$threads cargo test "${all[@]}" --test e2e
+# run_beside LOG BACKGROUND FOREGROUND: runs two functions at once, and prints the first one's output afterwards.
+# A pipeline keeps both in the foreground, so Ctrl-C stops both. The delay lets the second one take and release
+# cargo's lock before a long build takes it.
+run_beside() {
+    { sleep 3; "$2"; } >"$1" 2>&1 | "$3"
+    local statuses=("${PIPESTATUS[@]}")
+    cat "$1"
+    [ "${statuses[*]}" = "0 0" ]
 }
 
-crates_and_clippy() {
-    local status=0
-    nice -n 19 cargo test "${all[@]}" --lib --no-run || return
-    RUST_TEST_THREADS=$threads cargo test "${all[@]}" --lib --no-fail-fast || status=1
-    cargo test "${all[@]}" --doc || status=1
-    nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings || status=1
-    return $status
+# step NAME COMMAND...: records the name if the command fails.
+step() {
+    "${@:2}" || { echo "$1" >>"$logs/failed"; return 1; }
+}
+
+end_to_end() { step "end-to-end tests" cargo test "${all[@]}" --test e2e; }
+unit_tests() { step "unit tests" cargo test "${all[@]}" --lib --no-fail-fast; }
+clippy() { step clippy nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
+
+crates() {
+    step "build of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --no-run &&
+        run_beside "$logs/clippy.log" clippy unit_tests
 }
 
 cargo fmt --all --check || exit
 sh scripts/dependency-cache.sh restore ci || exit
 cargo build "${all[@]}" --bins --test e2e || exit
 
-log=${CARGO_TARGET_DIR:-target}/ci/crates.log
-echo "Running the end-to-end tests. The other tests and clippy write to $log, which is printed afterwards."
-# A pipeline keeps both sides in the foreground, so Ctrl-C stops both. The delay lets the end-to-end tests take
-# and release cargo's lock before the long build takes it.
-{ sleep 5; crates_and_clippy; } >"$log" 2>&1 | end_to_end
-statuses=("${PIPESTATUS[@]}")
-cat "$log"
+: >"$logs/failed"
+echo "Running the end-to-end tests. The other tests write to $logs/crates.log, which is printed afterwards."
+run_beside "$logs/crates.log" crates end_to_end
+status=$?
+step doctests cargo test "${all[@]}" --doc || status=1
 sh scripts/dependency-cache.sh save ci
 
-if [ "${statuses[*]}" != "0 0" ]; then
-    [ "${statuses[1]}" = 0 ] || echo "FAILED: the end-to-end tests" >&2
-    [ "${statuses[0]}" = 0 ] || echo "FAILED: the tests of a crate, or clippy; see $log" >&2
+if [ $status != 0 ]; then
+    sed 's/^/FAILED: /' "$logs/failed" >&2
     echo "To repeat one test with the same build:" >&2
     echo "  RUSTC_WORKSPACE_WRAPPER=\$PWD/scripts/rustc-ci.sh cargo test --profile ci --workspace --tests TEST_NAME" >&2
     exit 1

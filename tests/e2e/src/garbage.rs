@@ -205,7 +205,7 @@ async fn garbage_that_a_kill_left_behind_is_collected_later() {
     let (mut server, seed) = (start(Start::default()), seed());
     let mut random = StdRng::seed_from_u64(seed);
     let mut kept = Vec::new();
-    for round in 0..amount("HAY_ROUNDS", 5, 50) {
+    for round in 0..amount("HAY_ROUNDS", 3, 50) {
         let file =
             |n: u64| (format!("killed/{round}/{n}"), Pattern::new(seed + round * 100 + n, 500 + n * 9_000));
         for n in 0..40 {

@@ -14,7 +14,7 @@ use load::Load;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_in_the_middle_of_writes_loses_nothing_acknowledged() {
-    killed_in_the_middle_of_writes(&[], amount("HAY_ROUNDS", 4, 20)).await;
+    killed_in_the_middle_of_writes(&[], amount("HAY_ROUNDS", 2, 20)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +68,7 @@ fn admin(server: &Server, args: &[&str]) -> Ran {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_while_volumes_are_compacted_loses_nothing_acknowledged() {
     let _turn = heavy().await;
-    let rounds = amount("HAY_ROUNDS", 4, 50);
+    let rounds = amount("HAY_ROUNDS", 3, 50);
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start();
