@@ -346,7 +346,9 @@ fn first_wrong(broken: Broken, seeds: u64) -> Option<(u64, String)> {
 
 #[test]
 fn no_disagreement_about_an_epoch_loses_a_needle() {
-    assert_eq!(first_wrong(Broken::Nothing, hay_simulated_disk::seed_count(10_000)), None);
+    // Removals are rare, so fewer seeds would not cover one.
+    let seeds = hay_simulated_disk::seed_count(10_000).max(2_500);
+    assert_eq!(first_wrong(Broken::Nothing, seeds), None);
 }
 
 #[test]
