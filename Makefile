@@ -7,9 +7,10 @@ ONCE ?=
 PREFIX ?= /usr/local
 DESTDIR ?=
 CARGO = cargo --locked
+MINIO = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build install package check test soak setup setup-tests lint lint-scripts fmt deny
+.PHONY: help run cluster build install package check test test-interop soak setup setup-tests setup-minio lint lint-scripts fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -38,9 +39,12 @@ check: setup-tests ## Test and lint one crate with few seeds: make check P=filer
 test: lint-scripts ## Lint and test everything, as CI does
 	@bash scripts/test.sh
 
-soak: setup-tests build ## Run the tests at full size, and print their timing statistics
-	HAY_SOAK=1 $(CARGO) test --release -p hay-e2e -- --nocapture
-	HAY_SOAK=1 $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server -- --nocapture
+test-interop: setup setup-minio ## Test against a real MinIO, as CI does after make test
+	@$(MINIO) bash scripts/test.sh interop
+
+soak: setup-tests setup-minio build ## Run the tests at full size, and print their timing statistics
+	HAY_SOAK=1 $(MINIO) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
+	HAY_SOAK=1 $(MINIO) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 
 setup: ## Install system packages and build RocksDB's static library
@@ -49,10 +53,13 @@ setup: ## Install system packages and build RocksDB's static library
 setup-tests:
 	@sh scripts/setup.sh tests
 
+setup-minio:
+	@sh scripts/setup-minio.sh
+
 lint: lint-scripts ## Run rustfmt, clippy, shellcheck and ruff
 	@sh scripts/dependency-cache.sh restore ci
 	cargo fmt --all --check
-	$(CARGO) clippy --profile ci --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --profile ci --workspace --features hay-bucket/interop,hay-e2e/interop --all-targets -- -D warnings
 
 lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh deploy/debian/post* deploy/debian/prerm

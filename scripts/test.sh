@@ -1,5 +1,6 @@
 #!/bin/bash
 # Builds, tests and lints the workspace. Called by `make test`.
+# `test.sh interop` runs only the tests that need MinIO, with the same build. Called by `make test-interop`.
 #
 # The end-to-end tests spend much of their time waiting for processes. They therefore start as soon as `hay` is
 # built, and the remaining builds use the idle CPU time at a low priority.
@@ -8,8 +9,14 @@ cd "$(dirname "$0")/.." || exit
 export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc-ci.sh
 export RUST_TEST_THREADS=${TEST_THREADS:-$(($(nproc) > 6 ? $(nproc) : 6))}
 # Every command selects the whole workspace. Another selection would change features and rebuild crates.
-all=(--locked --profile ci --workspace)
+all=(--locked --profile ci --workspace --features "hay-bucket/interop,hay-e2e/interop")
 logs=${CARGO_TARGET_DIR:-target}/ci
+
+if [ "${1:-}" = interop ]; then
+    sh scripts/dependency-cache.sh restore ci || exit
+    cargo build "${all[@]}" --bins --test e2e || exit
+    exec cargo test "${all[@]}" --lib --test e2e --no-fail-fast interop
+fi
 
 # run_beside LOG BACKGROUND FOREGROUND: runs two functions at once, and prints the first one's output afterwards.
 # A pipeline keeps both in the foreground, so Ctrl-C stops both. The delay lets the second one take and release
@@ -26,8 +33,8 @@ step() {
     "${@:2}" || { echo "$1" >>"$logs/failed"; return 1; }
 }
 
-end_to_end() { step "end-to-end tests" cargo test "${all[@]}" --test e2e; }
-unit_tests() { step "unit tests" cargo test "${all[@]}" --lib --no-fail-fast; }
+end_to_end() { step "end-to-end tests" cargo test "${all[@]}" --test e2e -- --skip interop; }
+unit_tests() { step "unit tests" cargo test "${all[@]}" --lib --no-fail-fast -- --skip interop; }
 clippy() { step clippy nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
 
 crates() {
@@ -49,7 +56,7 @@ sh scripts/dependency-cache.sh save ci
 if [ $status != 0 ]; then
     sed 's/^/FAILED: /' "$logs/failed" >&2
     echo "To repeat one test with the same build:" >&2
-    echo "  RUSTC_WORKSPACE_WRAPPER=\$PWD/scripts/rustc-ci.sh cargo test --profile ci --workspace --tests TEST_NAME" >&2
+    echo "  RUSTC_WORKSPACE_WRAPPER=\$PWD/scripts/rustc-ci.sh cargo test ${all[*]} --tests TEST_NAME" >&2
     exit 1
 fi
 echo "All tests and lints passed."

@@ -92,6 +92,8 @@ mod staging;
 #[cfg(test)]
 mod tenants;
 #[cfg(test)]
+mod tiers;
+#[cfg(test)]
 mod transfers;
 #[cfg(test)]
 mod tutorials;

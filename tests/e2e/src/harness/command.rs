@@ -10,7 +10,8 @@ use serde_json::Value;
 /// The path of the `hay` binary: `HAY_BINARY`, or the one built with the tests' profile.
 pub fn hay_binary() -> PathBuf {
     if let Some(named) = std::env::var_os("HAY_BINARY") {
-        return PathBuf::from(named);
+        // Some tests run it in another working directory.
+        return std::path::absolute(named).unwrap();
     }
     let here = std::env::current_exe().unwrap();
     let profile = here.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");

@@ -26,7 +26,7 @@ pub use endpoint::Endpoint;
 pub use metrics::Metrics;
 pub use ports::free_address;
 pub use raw::{Raw, RawAnswer};
-pub use server::{Server, Start, shared_server};
+pub use server::{Environment, Server, Start, shared_server};
 pub use trees::{compare_trees, regular_files, same_bytes};
 pub use wait::{Stopwatch, eventually, eventually_async, grows};
 

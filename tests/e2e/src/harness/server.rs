@@ -39,9 +39,19 @@ impl Start {
     }
 }
 
+/// What a server's process gets besides its arguments.
+#[derive(Debug, Clone, Default)]
+pub struct Environment {
+    /// If `None`, the test's own.
+    pub working_dir: Option<PathBuf>,
+    /// Additional environment variables.
+    pub variables: Vec<(String, String)>,
+}
+
 /// A running server, killed when it is dropped.
 pub struct Server {
     start: Start,
+    environment: Environment,
     dir: PathBuf,
     temporary: Option<tempfile::TempDir>,
     child: Option<Child>,
@@ -57,6 +67,10 @@ impl Server {
     }
 
     pub fn start_with(start: Start) -> Self {
+        Self::start_in(start, Environment::default())
+    }
+
+    pub fn start_in(start: Start, environment: Environment) -> Self {
         failure::remember_why();
         let temporary =
             start.dir.is_none().then(|| tempfile::Builder::new().prefix("hay-test-").tempdir().unwrap());
@@ -68,15 +82,23 @@ impl Server {
         let number = STARTS.fetch_add(1, Ordering::Relaxed);
         let log = std::env::temp_dir().join(format!("hay-test-{}-{number}.log", std::process::id()));
         let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
-        let mut server =
-            Self { start, dir, temporary, child: None, http: nowhere, token: String::new(), log };
+        let mut server = Self {
+            start,
+            environment,
+            dir,
+            temporary,
+            child: None,
+            http: nowhere,
+            token: String::new(),
+            log,
+        };
         server.launch();
         server
     }
 
     fn launch(&mut self) {
         assert!(self.child.is_none(), "it runs already");
-        let mut child = spawn(&self.dir, &self.start.args, &self.log);
+        let mut child = spawn(&self.dir, &self.start.args, &self.environment, &self.log);
         let addresses = watch_stdout(&mut child);
         self.child = Some(child);
         self.http = eventually("the server prints its address", START_WITHIN, || {
@@ -132,6 +154,11 @@ impl Server {
         self.wait_end()
     }
 
+    /// Adds arguments, which take effect at the next start.
+    pub fn add_args(&mut self, args: &[&str]) {
+        self.start.args.extend(args.iter().map(|arg| (*arg).to_owned()));
+    }
+
     /// Kills the server if it is running, and starts it again on the same directory.
     pub fn restart(&mut self) {
         self.kill();
@@ -141,7 +168,7 @@ impl Server {
     /// Restarts the server and kills it once `after` has passed, whether or not startup has finished.
     pub fn start_and_kill(&mut self, after: Duration) {
         self.kill();
-        let mut child = spawn(&self.dir, &self.start.args, &self.log);
+        let mut child = spawn(&self.dir, &self.start.args, &self.environment, &self.log);
         let _addresses = watch_stdout(&mut child);
         std::thread::sleep(after);
         child.kill().unwrap();
@@ -152,7 +179,7 @@ impl Server {
     pub fn cut_first_start(start: &Start, after: Duration) {
         let dir = start.dir.as_deref().expect("the directory outlives the start");
         let log = dir.with_extension("first-start.log");
-        let mut child = spawn(dir, &start.args, &log);
+        let mut child = spawn(dir, &start.args, &Environment::default(), &log);
         let _addresses = watch_stdout(&mut child);
         std::thread::sleep(after);
         child.kill().unwrap();
@@ -186,6 +213,11 @@ impl Server {
     /// The server's stderr output across all restarts.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// The file that receives its stderr.
+    pub fn log_file(&self) -> &Path {
+        &self.log
     }
 
     /// A client with the administrator's token.
@@ -255,10 +287,14 @@ pub fn shared_server() -> Arc<Server> {
     server
 }
 
-fn spawn(dir: &Path, args: &[String], log: &Path) -> Child {
+fn spawn(dir: &Path, args: &[String], environment: &Environment, log: &Path) -> Child {
     let stderr = File::options().create(true).append(true).open(log).unwrap();
     let http = if args.iter().any(|a| a == "--http") { &[][..] } else { &["--http", "127.0.0.1:0"][..] };
-    Command::new(hay_binary())
+    let mut command = Command::new(hay_binary());
+    if let Some(working_dir) = &environment.working_dir {
+        command.current_dir(working_dir);
+    }
+    command
         .arg("server")
         .arg("--dir")
         .arg(dir)
@@ -266,7 +302,9 @@ fn spawn(dir: &Path, args: &[String], log: &Path) -> Child {
         .args(args)
         .env_remove("HAY_SERVER")
         .env_remove("HAY_TOKEN")
+        .env_remove("AWS_SESSION_TOKEN")
         .envs(CUT_OFF)
+        .envs(environment.variables.iter().cloned())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(stderr)

@@ -88,6 +88,15 @@ impl Cluster {
     /// Like `start`. `first` puts the first volume server on its own disk, given as a path and a free-space
     /// reserve.
     pub async fn start_on(shape: Shape, first: Option<(&Path, u64)>) -> Self {
+        Self::launch(shape, first, |_| ()).await
+    }
+
+    /// Like `start`. `configure` can change each process before its first start.
+    pub async fn start_with(shape: Shape, configure: impl FnMut(&mut Process)) -> Self {
+        Self::launch(shape, None, configure).await
+    }
+
+    async fn launch(shape: Shape, first: Option<(&Path, u64)>, configure: impl FnMut(&mut Process)) -> Self {
         failure::remember_why();
         let temporary = tempfile::Builder::new().prefix("hay-cluster-").tempdir().unwrap();
         let dir = temporary.path().to_owned();
@@ -184,6 +193,7 @@ impl Cluster {
             dir,
             _temporary: temporary,
         };
+        cluster.processes.iter_mut().for_each(configure);
         cluster.start_all();
         cluster.token =
             eventually("the filer has written the credentials", START_WITHIN, || cluster.token_of("filer-1"));

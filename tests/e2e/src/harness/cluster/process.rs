@@ -21,13 +21,23 @@ pub struct Process {
     pub operations: SocketAddr,
     /// The skew of its wall clock in seconds, applied at the next start.
     pub clock_ahead_s: i64,
+    /// Its environment variables, applied at the next start.
+    pub variables: Vec<(String, String)>,
     log: PathBuf,
     child: Option<Child>,
 }
 
 impl Process {
     pub fn new(name: &str, args: Vec<String>, operations: SocketAddr, log: PathBuf) -> Self {
-        Self { name: name.to_owned(), args, operations, clock_ahead_s: 0, log, child: None }
+        Self {
+            name: name.to_owned(),
+            args,
+            operations,
+            clock_ahead_s: 0,
+            variables: Vec::new(),
+            log,
+            child: None,
+        }
     }
 
     /// Adds arguments, which take effect at the next start.
@@ -42,6 +52,7 @@ impl Process {
         let child = Command::new(hay_binary())
             .args(&self.args)
             .env_clear()
+            .envs(self.variables.iter().cloned())
             .envs(std::env::var("HAY_LOG").map(|filter| ("HAY_LOG", filter)))
             .envs((self.clock_ahead_s != 0).then(|| wrong_clock(self.clock_ahead_s)).into_iter().flatten())
             .stdin(Stdio::null())

@@ -1,0 +1,14 @@
+//! Tiered storage: moves between hot, warm and cold, promotion, and their failures.
+
+mod admin;
+mod cluster;
+mod configuration;
+mod faults;
+mod files;
+mod guide;
+#[cfg(feature = "interop")]
+mod interop;
+mod jobs;
+mod kill;
+mod reads;
+mod store;

@@ -1,0 +1,197 @@
+//! An administrator's view of the tiers of a server or a cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::files::File;
+use crate::harness::{Api, Endpoint, Ran, Stopwatch, hay_within};
+
+/// Timeout of commands and conditions. It only detects hangs.
+pub const WITHIN: Duration = Duration::from_secs(180);
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// Runs commands and polls the API. Its failures show the jobs, tiers and volumes.
+pub struct Admin(pub Endpoint);
+
+impl Admin {
+    pub fn api(&self) -> Api {
+        self.0.api()
+    }
+
+    /// Runs `hay` against the endpoint, whatever its exit code.
+    pub fn try_run(&self, within: Duration, args: &[&str]) -> Ran {
+        let url = format!("http://{}", self.0.http);
+        hay_within(within, &[args, &["--server", &url, "--token", &self.0.token]].concat())
+    }
+
+    /// Runs a command that must succeed.
+    #[track_caller]
+    pub fn run(&self, args: &[&str]) -> Ran {
+        let ran = self.try_run(WITHIN, args);
+        assert_eq!(ran.code, Some(0), "hay {args:?}: {}{}{}", ran.text(), ran.stderr, self.state());
+        ran
+    }
+
+    /// Runs a command with `--json`.
+    #[track_caller]
+    pub fn json(&self, args: &[&str]) -> Value {
+        self.run(&[args, &["--json"]].concat()).json()
+    }
+
+    /// The jobs, tiers and volumes, for failure messages.
+    pub fn state(&self) -> String {
+        let commands = [&["job", "list", "--json"][..], &["tier", "status", "--json"], &["volume", "list"]];
+        let output = |args: &[&str]| {
+            let ran = self.try_run(WITHIN, args);
+            format!("\nhay {}: {}{}", args.join(" "), ran.text(), ran.stderr)
+        };
+        commands.map(output).concat()
+    }
+
+    /// Polls `check` until it succeeds.
+    #[track_caller]
+    pub fn until<T>(&self, what: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
+        let watch = Stopwatch::start();
+        loop {
+            match check() {
+                Ok(found) => return found,
+                Err(last) => {
+                    assert!(watch.elapsed() < WITHIN, "waiting until {what}: {last}{}", self.state())
+                }
+            }
+            std::thread::sleep(POLL_EVERY);
+        }
+    }
+
+    /// Fetches a route below `/api/nfs`. For polling, this is much cheaper than a command.
+    pub fn get(&self, route: &str) -> Result<Value, String> {
+        let answer = self.0.raw(&format!("GET /api/nfs/{route} HTTP/1.1"), b"").map_err(|e| e.to_string())?;
+        if answer.status == 200 { Ok(answer.json()) } else { Err(format!("{route}: {}", answer.text())) }
+    }
+
+    /// Polls a route until its reply satisfies `holds`, and returns that reply.
+    #[track_caller]
+    pub fn until_reply(&self, what: &str, route: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        self.until(what, || {
+            let reply = self.get(route)?;
+            if holds(&reply) { Ok(reply) } else { Err(reply.to_string()) }
+        })
+    }
+
+    /// Waits until each of the three tiers has this many servers, and no problem is reported.
+    #[track_caller]
+    pub fn wait_healthy(&self, servers: u64) {
+        self.until_reply("the tiers are healthy", "tiers", |status| {
+            let complete = list(&status["tiers"]).iter().filter(|tier| tier["servers"] == servers).count();
+            complete == 3 && list(&status["problems"]).is_empty()
+        });
+    }
+
+    #[track_caller]
+    pub fn wait_no_jobs(&self) {
+        self.until_reply("all jobs have ended", "jobs", |jobs| list(&jobs["jobs"]).is_empty());
+    }
+
+    /// Waits until `hay tier show` would name this tier.
+    #[track_caller]
+    pub fn wait_tier(&self, path: &str, tier: &str) {
+        self.until_reply(&format!("{path} is {tier}"), &file_route(path), |file| file["tier"] == tier);
+    }
+
+    #[track_caller]
+    fn placement(&self, path: &str) -> Value {
+        self.until_reply("the file is located", &file_route(path), |_| true)
+    }
+
+    /// The coldest tier that a read of the file would touch.
+    #[track_caller]
+    pub fn tier_of(&self, path: &str) -> String {
+        self.placement(path)["tier"].as_str().unwrap().to_owned()
+    }
+
+    #[track_caller]
+    pub fn assert_tier(&self, files: &[File], tier: &str) {
+        for file in files {
+            assert_eq!(self.tier_of(&file.path), tier, "{}{}", file.path, self.state());
+        }
+    }
+
+    /// The volumes that hold the files.
+    pub fn volumes_of(&self, files: &[File]) -> BTreeSet<u64> {
+        files.iter().flat_map(|file| numbers(&self.placement(&file.path)["volumes"])).collect()
+    }
+
+    /// The volume that holds most of these single-chunk files, and its files.
+    pub fn fullest_volume(&self, files: &[File]) -> (u64, Vec<File>) {
+        let in_volume = |id: u64| {
+            let is_inside = |file: &&File| numbers(&self.placement(&file.path)["volumes"]) == [id];
+            (id, files.iter().filter(is_inside).cloned().collect::<Vec<_>>())
+        };
+        self.volumes_of(files).into_iter().map(in_volume).max_by_key(|(_, files)| files.len()).unwrap()
+    }
+
+    /// The entries of `hay volume list`.
+    pub fn volumes(&self) -> Vec<Value> {
+        list(&self.until_reply("the volumes are listed", "volumes", |_| true)["volumes"]).to_vec()
+    }
+
+    pub fn volume(&self, id: u64) -> Value {
+        let found = self.volumes().into_iter().find(|volume| volume["id"] == id);
+        found.unwrap_or_else(|| panic!("volume {id} is not listed{}", self.state()))
+    }
+
+    /// Starts a move and returns the job's id.
+    #[track_caller]
+    pub fn start_move(&self, volume: u64, tier: &str) -> u64 {
+        let job = self.json(&["volume", "move", &volume.to_string(), "--to", tier]);
+        job["id"].as_u64().unwrap_or_else(|| panic!("the job has no id: {job}"))
+    }
+
+    /// Moves the volumes concurrently with `hay volume move --wait`. Skips those that are already there.
+    pub fn move_volumes(&self, volumes: impl IntoIterator<Item = u64>, tier: &str) {
+        std::thread::scope(|threads| {
+            for id in volumes.into_iter().filter(|id| self.volume(*id)["tier"] != tier) {
+                threads.spawn(move || self.run(&["volume", "move", &id.to_string(), "--to", tier, "--wait"]));
+            }
+        });
+        self.wait_no_jobs();
+    }
+
+    /// Moves the files' volumes, and checks that the files are then in that tier.
+    #[track_caller]
+    pub fn move_files(&self, files: &[File], tier: &str) {
+        self.move_volumes(self.volumes_of(files), tier);
+        self.assert_tier(files, tier);
+    }
+
+    /// Compares the bytes in the bucket with the live bytes of the cold volumes, whose needles must all have
+    /// `needle_bytes`. It counts needles instead of files, because a hedged append stores a file twice.
+    pub fn compare_bucket(&self, bucket_bytes: u64, needle_bytes: u64) -> Result<(), String> {
+        let cold = self.volumes().into_iter().filter(|volume| volume["tier"] == "cold");
+        let live = cold.map(|volume| volume["needles"].as_u64().unwrap() * needle_bytes).sum::<u64>();
+        if bucket_bytes == live { Ok(()) } else { Err(format!("{bucket_bytes} bytes for {live} live ones")) }
+    }
+
+    /// Creates a tenant that may read `directory` of the default tenant, and returns its client.
+    pub fn reader(&self, tenant: &str, directory: &str) -> Api {
+        self.run(&["tenant", "create", tenant]);
+        self.run(&["permission", "grant", directory, "--to", &format!("tenant:{tenant}")]);
+        self.api().with_token(Some(self.run(&["key", "create", tenant, "first"]).text().trim()))
+    }
+}
+
+fn file_route(path: &str) -> String {
+    format!("tiers/file?path=/{path}")
+}
+
+#[track_caller]
+pub fn list(value: &Value) -> &[Value] {
+    value.as_array().unwrap_or_else(|| panic!("{value} is not a list"))
+}
+
+#[track_caller]
+pub fn numbers(value: &Value) -> Vec<u64> {
+    list(value).iter().map(|number| number.as_u64().unwrap()).collect()
+}

@@ -1,0 +1,101 @@
+//! Tiers in a cluster with two replicas.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::admin::{Admin, WITHIN, list};
+use super::files::{File, SMALL_BYTES};
+use super::store::Home;
+use crate::harness::{Cluster, Shape, cluster_turn, seed};
+
+const SERVERS: [&str; 2] = ["volume-server-1", "volume-server-2"];
+
+/// Starts a cluster whose two volume servers keep their hot and warm tiers in `homes`, and share the `cold`
+/// one. `flags` holds additional arguments by role.
+pub async fn start(
+    homes: &[Home; 2],
+    cold: &str,
+    variables: &[(String, String)],
+    flags: &[(&str, &str)],
+) -> (Cluster, Admin) {
+    let shape = Shape { volume_servers: 2, replicas: 2, filers: 1, gateways: 1, ..Shape::FILERS };
+    let mut cluster = Cluster::start_with(shape, |process| {
+        if let Some(n) = SERVERS.iter().position(|name| *name == process.name) {
+            process.give(&[&homes[n].configure(cold, None)]);
+            process.variables = variables.to_vec();
+        }
+        for (role, flag) in flags {
+            if process.name.starts_with(role) {
+                process.give(&[flag]);
+            }
+        }
+    })
+    .await;
+    let admin = Admin(cluster.endpoint(0));
+    admin.wait_healthy(2);
+    (cluster, admin)
+}
+
+/// The servers with a live and complete replica.
+fn healthy_members(volume: &Value) -> BTreeSet<String> {
+    let is_healthy = |member: &&Value| {
+        member["alive"] == true
+            && ["filling", "completing", "incomplete"].iter().all(|no| member[no] == false)
+    };
+    list(&volume["members"]).iter().filter(is_healthy).map(|member| member["node"].to_string()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tiers_of_a_cluster_share_one_cold_copy_that_either_server_can_read() {
+    let _turn = cluster_turn().await;
+    let (homes, shared) = ([Home::new(), Home::new()], Home::new());
+    let cold = format!("{}, shared: true", shared.archive());
+    let flags = [("master", "--promote-reads=0"), ("master", "--promote-above=1000000000")];
+    let (mut cluster, admin) = start(&homes, &cold, &[], &flags).await;
+    let all = File::many(&admin.api(), seed(), "files", 16, SMALL_BYTES).await;
+    let (volume, files) = admin.fullest_volume(&all);
+    let wait_bucket_matches = || {
+        admin.until("the bucket holds one copy of the cold volumes", || {
+            admin.compare_bucket(shared.archive_bytes(), SMALL_BYTES)
+        });
+    };
+    admin.move_files(&files, "cold");
+    wait_bucket_matches();
+    let members = healthy_members(&admin.volume(volume));
+    assert_eq!(members.len(), 2, "{}", admin.state());
+
+    cluster.process(SERVERS[0]).kill();
+    admin.assert_intact(&files, "without the first server").await;
+    cluster.start_one(SERVERS[0]);
+    cluster.wait_up(SERVERS[0]).await;
+    cluster.process(SERVERS[1]).kill();
+    admin.assert_intact(&files, "without the second server").await;
+
+    let index = cluster.directory(SERVERS[1]).join("cold");
+    std::fs::remove_dir_all(&index).unwrap();
+    std::fs::create_dir(&index).unwrap();
+    cluster.start_one(SERVERS[1]);
+    cluster.wait_up(SERVERS[1]).await;
+    admin.until("the lost index is repaired", || {
+        let now = healthy_members(&admin.volume(volume));
+        if now.len() == 2 && now != members {
+            return Ok(());
+        }
+        // The command finds nothing to repair until the masters have declared the old member dead.
+        let ran = admin.try_run(WITHIN, &["volume", "repair", "--all", "--yes"]);
+        std::thread::sleep(Duration::from_millis(500));
+        Err(ran.text() + &ran.stderr)
+    });
+    wait_bucket_matches();
+    cluster.process(SERVERS[0]).kill();
+    admin.assert_intact(&files, "with only the repaired index").await;
+    cluster.start_one(SERVERS[0]);
+    cluster.wait_up(SERVERS[0]).await;
+
+    admin.move_files(&files, "hot");
+    assert_eq!(healthy_members(&admin.volume(volume)).len(), 2, "{}", admin.state());
+    admin.assert_intact(&all, "after the restore").await;
+    wait_bucket_matches();
+}

@@ -1,0 +1,70 @@
+//! Stored files whose bytes and ETags can be checked later.
+
+use bytes::Bytes;
+
+use super::admin::Admin;
+use crate::harness::{Api, Pattern};
+
+/// Too large to be staged, and in the class of small contents.
+pub const SMALL_BYTES: u64 = 20_000;
+/// In the class of large contents, and therefore never in one volume with a small file.
+pub const LARGE_BYTES: u64 = 300_000;
+
+#[derive(Clone)]
+pub struct File {
+    pub path: String,
+    pub bytes: Bytes,
+    pub etag: String,
+}
+
+impl File {
+    pub async fn put(api: &Api, path: &str, bytes: Vec<u8>) -> Self {
+        let bytes = Bytes::from(bytes);
+        let etag = api.put(path, bytes.clone()).await.ok().etag();
+        Self { path: path.to_owned(), bytes, etag }
+    }
+
+    /// Stores incompressible bytes, which differ for each seed and path.
+    pub async fn random(api: &Api, seed: u64, path: &str, len: u64) -> Self {
+        let seed = path.bytes().fold(seed, |seed, byte| seed.wrapping_mul(257).wrapping_add(byte.into()));
+        Self::put(api, path, Pattern::new(seed, len).bytes()).await
+    }
+
+    /// Stores `count` random files in a directory.
+    pub async fn many(api: &Api, seed: u64, directory: &str, count: u64, len: u64) -> Vec<Self> {
+        let mut files = Vec::new();
+        for n in 0..count {
+            files.push(Self::random(api, seed, &format!("{directory}/{n}"), len).await);
+        }
+        files
+    }
+
+    /// The same file, as another tenant names it.
+    pub fn for_other_tenant(&self) -> Self {
+        Self { path: format!("tenant:default/{}", self.path), ..self.clone() }
+    }
+}
+
+impl Admin {
+    /// Reads each file once, and checks its bytes and ETag.
+    pub async fn assert_intact(&self, files: &[File], when: &str) {
+        self.assert_intact_for(&self.api(), files, when).await;
+    }
+
+    pub async fn assert_intact_for(&self, reader: &Api, files: &[File], when: &str) {
+        for File { path, bytes, etag } in files {
+            let answer = reader.try_get(path).await;
+            let answer = answer.unwrap_or_else(|e| panic!("{when}: {path}: {e:?}{}", self.state()));
+            assert_eq!(answer.status, 200, "{when}: {path}: {}{}", answer.text(), self.state());
+            assert!(answer.body == bytes, "{when}: {path} has other bytes{}", self.state());
+            assert_eq!(answer.etag(), *etag, "{when}: {path}");
+        }
+    }
+
+    /// Checks that reading the file gives 503. The gateway retries for several seconds first.
+    pub async fn assert_unavailable(&self, path: &str, when: &str) {
+        let answer = self.api().try_get(path).await;
+        let answer = answer.unwrap_or_else(|e| panic!("{when}: {path}: {e:?}{}", self.state()));
+        assert_eq!(answer.status, 503, "{when}: {path}{}", self.state());
+    }
+}

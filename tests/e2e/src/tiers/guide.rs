@@ -1,0 +1,52 @@
+//! The first example of `docs/tiering.md`, run from the page itself.
+
+use std::process::{Command, Stdio};
+
+use super::admin::{Admin, WITHIN};
+use crate::harness::{Environment, Server, Start, hay_binary, root};
+
+/// The first code block in this language.
+fn block<'a>(page: &'a str, language: &str) -> &'a str {
+    let (_, rest) = page.split_once(&format!("```{language}\n")).expect("the page has such a block");
+    rest.split_once("```").unwrap().0
+}
+
+#[test]
+fn tiers_example_of_the_guide_works_as_written() {
+    let page = std::fs::read_to_string(root().join("docs/tiering.md")).unwrap();
+    let (_, example) = page.split_once("## A first example").unwrap();
+    assert!(example.contains("`hay server --config tiers.yaml`"), "the page starts the server differently");
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("tiers.yaml"), block(example, "yaml")).unwrap();
+    let bin = home.path().join("bin");
+    std::fs::create_dir(&bin).unwrap();
+    std::os::unix::fs::symlink(hay_binary(), bin.join("hay")).unwrap();
+    let server = Server::start_in(
+        Start {
+            dir: Some(home.path().join("data")),
+            args: vec!["--config".into(), "tiers.yaml".into()],
+            ..Start::default()
+        },
+        Environment { working_dir: Some(home.path().to_owned()), ..Environment::default() },
+    );
+
+    let output = Command::new("timeout")
+        .args([&WITHIN.as_secs().to_string(), "bash", "-evc", block(example, "sh")])
+        .current_dir(home.path())
+        .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()))
+        .env_remove("HAY_SERVER")
+        .env_remove("HAY_TOKEN")
+        .env_remove("HAY_CREDENTIALS")
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    let admin = Admin(server.endpoint());
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{}:\n{stdout}\n{stderr}{}", output.status, admin.state());
+    for directory in ["ssd/volume", "hdd/volume", "archive"] {
+        assert!(home.path().join(directory).is_dir(), "{directory} is not in the working directory");
+    }
+    admin.until_reply("the status counts the moves", "tiers", |status| {
+        status["moved_bytes"].as_u64() >= Some(1_000_000) && status["bucket_requests"].as_u64() > Some(0)
+    });
+}

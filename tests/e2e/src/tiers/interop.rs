@@ -1,0 +1,150 @@
+//! Real files in three tiers, with MinIO as the bucket. `make test-interop` runs a small case, and
+//! `make soak` one that overflows both directories.
+
+mod corpus;
+mod sampler;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hay_bucket_mock::Minio;
+
+use super::admin::{Admin, list};
+use super::cluster;
+use super::files::{File, SMALL_BYTES};
+use super::store::{Home, Store};
+use crate::harness::{amount, cluster_turn, seed};
+use corpus::Corpus;
+use sampler::Sampler;
+
+/// The `max_size` that [`Home::configure`] gives each directory.
+const MAX_SIZE_BYTES: u64 = 600_000_000;
+/// Timeout of uploading or comparing all files.
+const TRANSFER_WITHIN: Duration = Duration::from_secs(3_600);
+
+fn total_bytes() -> u64 {
+    amount("HAY_INTEROP_MB", 150, 3_000) * 1_000_000
+}
+
+/// Whether the files exceed both directories, so that space pressure alone sends them to the bucket.
+fn overflows() -> bool {
+    total_bytes() > 2 * MAX_SIZE_BYTES
+}
+
+/// The masters' flags. Reads never make a whole volume move up, so only promotion can make a cold file hot.
+fn tiering_flags() -> Vec<&'static str> {
+    let ages = if overflows() { &[][..] } else { &["--warm-after=2s", "--cold-after=6s"] };
+    [&["--check-every=1s", "--promote-above=1000000000"], ages].concat()
+}
+
+fn compress_flag() -> &'static str {
+    if overflows() { "--compress=off" } else { "--compress=auto" }
+}
+
+fn s3(minio: &Minio) -> String {
+    format!("url: \"s3://archive/hay\", endpoint: {:?}, credentials: env", minio.endpoint())
+}
+
+fn credentials(secret: &str) -> Vec<(String, String)> {
+    let variables = [("AWS_ACCESS_KEY_ID", Minio::ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", secret)];
+    variables.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec()
+}
+
+fn transfer(admin: &Admin, command: &str, corpus: &Corpus) {
+    let ran = admin.try_run(TRANSFER_WITHIN, &[command, "-r", "--follow", corpus.dir(), "/real", "--json"]);
+    assert_eq!(ran.code, Some(0), "hay {command}: {}{}{}", ran.text(), ran.stderr, admin.state());
+    assert_eq!(ran.json()["files"], corpus.files.len(), "hay {command}: {}", ran.text());
+}
+
+/// Waits for demotion, and returns two cold files with their local paths.
+fn two_cold_files(admin: &Admin, corpus: &Corpus) -> [(String, PathBuf); 2] {
+    let medium = corpus.files.iter().filter(|file| (100_000..4_000_000).contains(&file.bytes));
+    let medium: Vec<_> = medium.map(|file| (format!("real/{}", file.name), file.source.clone())).collect();
+    let sample: Vec<_> = medium.iter().step_by(medium.len() / 20 + 1).collect();
+    assert!(sample.len() >= 2, "too few of the files have a medium size");
+    let wanted = if overflows() { 2 } else { sample.len() };
+    admin.until("enough files are cold", || {
+        let cold: Vec<_> = sample.iter().filter(|(path, _)| admin.tier_of(path) == "cold").collect();
+        if cold.len() >= wanted {
+            Ok([0, 1].map(|n| (*cold[n]).clone()))
+        } else {
+            Err(format!("{} of {wanted}", cold.len()))
+        }
+    })
+}
+
+async fn store_and_read_real_files(admin: &Admin, minio: &mut Minio, homes: &[&Home]) {
+    let corpus = Corpus::collect(total_bytes());
+    let directories = homes.iter().flat_map(|home| [home.path("ssd"), home.path("hdd")]);
+    let sampler = Sampler::start(directories.collect());
+    transfer(admin, "put", &corpus);
+    let [(popular, source), (other, _)] = two_cold_files(admin, &corpus);
+    admin.wait_no_jobs();
+
+    let etag = admin.api().head(&popular).await.ok().etag();
+    let popular = [File { path: popular, bytes: std::fs::read(source).unwrap().into(), etag }];
+    for _ in 0..3 {
+        admin.assert_intact(&popular, "reading a cold file").await;
+    }
+    admin.wait_tier(&popular[0].path, "hot");
+    minio.stop();
+    admin.assert_unavailable(&other, "without MinIO").await;
+    admin.assert_intact(&popular, "without MinIO").await;
+    minio.restart();
+    admin.wait_healthy(homes.len() as u64);
+
+    transfer(admin, "diff", &corpus);
+    let status = admin.json(&["tier", "status"]);
+    println!("{} files of {} bytes: {status}", corpus.files.len(), total_bytes());
+    let cold = list(&status["tiers"]).iter().find(|tier| tier["tier"] == "cold").unwrap();
+    assert!(cold["used_bytes"].as_u64() > Some(total_bytes().saturating_sub(2 * MAX_SIZE_BYTES)), "{status}");
+    let peaks = sampler.finish();
+    println!("peak sizes: {peaks:?}");
+    assert!(peaks.iter().all(|(_, bytes)| (1..=MAX_SIZE_BYTES).contains(bytes)), "peak sizes: {peaks:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interop_one_server_keeps_real_files_within_its_limits() {
+    let _turn = cluster_turn().await;
+    let (mut minio, home) = (Minio::start(), Home::new());
+    let config = home.configure(&s3(&minio), None);
+    let args = [vec![config.as_str(), compress_flag()], tiering_flags()].concat();
+    let store = Store::start(home, &args, credentials(Minio::SECRET_KEY));
+    store.admin().wait_healthy(1);
+    store_and_read_real_files(&store.admin(), &mut minio, &[&store.home]).await;
+    assert!(!store.server.log().contains(Minio::SECRET_KEY), "the log has the secret key");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interop_a_cluster_keeps_real_files_within_its_limits() {
+    let _turn = cluster_turn().await;
+    let (mut minio, homes) = (Minio::start(), [Home::new(), Home::new()]);
+    let mut flags: Vec<_> = tiering_flags().into_iter().map(|flag| ("master", flag)).collect();
+    flags.push(("gateway", compress_flag()));
+    let (mut cluster, admin) =
+        cluster::start(&homes, &s3(&minio), &credentials(Minio::SECRET_KEY), &flags).await;
+    store_and_read_real_files(&admin, &mut minio, &homes.each_ref()).await;
+    for name in cluster.names("") {
+        let log = std::fs::read_to_string(cluster.process(&name).log_file()).unwrap();
+        assert!(!log.contains(Minio::SECRET_KEY), "the log of {name} has the secret key");
+    }
+}
+
+#[tokio::test]
+async fn interop_a_wrong_secret_key_is_reported_and_never_shown() {
+    const WRONG: &str = "a-wrong-secret-that-nobody-prints";
+    let (minio, home) = (Minio::start(), Home::new());
+    let config = home.configure(&s3(&minio), Some("warm_after: 1s, cold_after: 2s, check_every: 1s"));
+    let store = Store::start(home, &[&config], credentials(WRONG));
+    let admin = store.admin();
+    let files = [File::random(&admin.api(), seed(), "file", SMALL_BYTES).await];
+    store.wait_bucket_problem("archive", 0);
+    admin.wait_tier("file", "warm");
+    admin.assert_intact(&files, "with a wrong secret key").await;
+    let state = admin.state();
+    assert!(state.contains("credentials"), "the cause is not named: {state}");
+    let recorded = std::fs::read_to_string(store.home.path("data/tiers.toml")).unwrap();
+    for output in [state, admin.api().status().await.to_string(), store.server.log(), recorded] {
+        assert!(!output.contains(WRONG), "the secret key is shown: {output}");
+    }
+}

@@ -1,0 +1,124 @@
+//! Controlling moves, and deleting files while and after their volume moves.
+
+use hay_bucket_mock::{Fault, GcsMock};
+
+use super::admin::{Admin, list};
+use super::files::{File, SMALL_BYTES};
+use super::store::{Store, object_bytes};
+use crate::harness::seed;
+
+#[track_caller]
+fn wait_job(admin: &Admin, id: u64, state: &str) {
+    admin.until_reply(&format!("job {id} is {state}"), "jobs", |jobs| {
+        list(&jobs["jobs"]).iter().any(|job| job["id"] == id && job["state"] == state)
+    });
+}
+
+/// Starts a move that cannot finish until the mock's fault is cleared, and returns the job's id.
+fn start_held_move(admin: &Admin, mock: &GcsMock, volume: u64, tier: &str) -> u64 {
+    admin.wait_healthy(1);
+    mock.set_fault(Some(Fault::Hang));
+    let job = admin.start_move(volume, tier);
+    wait_job(admin, job, "copying");
+    job
+}
+
+#[track_caller]
+fn wait_bucket_matches(admin: &Admin, mock: &GcsMock) {
+    admin.until("the bucket holds exactly the cold volumes", || {
+        admin.compare_bucket(object_bytes(mock), SMALL_BYTES)
+    });
+}
+
+async fn delete(admin: &Admin, files: &[File]) {
+    let api = admin.api();
+    for file in files {
+        api.delete(&file.path).await.ok();
+        api.get(&file.path).await.refused(404, "not_found");
+    }
+}
+
+#[tokio::test]
+async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
+    let mock = GcsMock::start("archive");
+    let store = Store::on_gcs(&mock, &["--gc-grace=0s"]);
+    let admin = store.admin();
+    let all = File::many(&admin.api(), seed(), "files", 16, SMALL_BYTES).await;
+    let (volume, files) = admin.fullest_volume(&all);
+    let (deleted, kept) = files.split_at(1);
+
+    let identity = || ["state", "epoch", "tier"].map(|field| admin.volume(volume)[field].clone());
+    let before = identity();
+    let planned = admin.json(&["volume", "move", &volume.to_string(), "--to", "cold", "--dry-run"]);
+    assert!(planned["id"].is_null() && planned["volume"] == volume && planned["to"] == "cold", "{planned}");
+    assert!(list(&admin.json(&["job", "list"])["jobs"]).is_empty(), "{}", admin.state());
+    assert!(list(&admin.json(&["tier", "plan"])["jobs"]).is_empty(), "{}", admin.state());
+    assert_eq!((identity(), object_bytes(&mock)), (before, 0));
+
+    let job = start_held_move(&admin, &mock, volume, "cold");
+    let id = job.to_string();
+    delete(&admin, deleted).await;
+    admin.run(&["job", "pause", &id]);
+    wait_job(&admin, job, "paused");
+    mock.set_fault(None);
+    admin.wait_healthy(1);
+    for action in ["resume", "cancel"] {
+        admin.run(&["job", action, &id, "--dry-run"]);
+        let jobs = admin.json(&["job", "list"]);
+        assert!(list(&jobs["jobs"]).iter().any(|job| job["state"] == "paused"), "{action}: {jobs}");
+    }
+    admin.assert_tier(kept, "hot");
+    admin.assert_intact(kept, "while the move is paused").await;
+    admin.run(&["job", "resume", &id]);
+    admin.wait_no_jobs();
+    admin.assert_tier(kept, "cold");
+    admin.assert_intact(kept, "after the resumed move").await;
+    admin.api().get(&deleted[0].path).await.refused(404, "not_found");
+    admin.until_reply("the deleted file is collected", "cluster/status", |status| {
+        status["filer"]["copies"] == all.len() - 1 && status["filer"]["garbage"]["condemned"] == 0
+    });
+
+    let bytes = object_bytes(&mock);
+    let job = start_held_move(&admin, &mock, volume, "hot");
+    admin.run(&["job", "cancel", &job.to_string()]);
+    mock.set_fault(None);
+    admin.wait_no_jobs();
+    admin.wait_healthy(1);
+    admin.assert_tier(kept, "cold");
+    admin.assert_intact(kept, "after the cancelled move").await;
+    assert_eq!(object_bytes(&mock), bytes);
+}
+
+#[tokio::test]
+async fn tiers_give_back_the_bucket_space_of_deleted_files() {
+    let mock = GcsMock::start("archive");
+    let store = Store::on_gcs(&mock, &["--gc-grace=0s"]);
+    let admin = store.admin();
+    let all = File::many(&admin.api(), seed(), "files", 24, SMALL_BYTES).await;
+    let (_, files) = admin.fullest_volume(&all);
+    let (kept, deleted) = files.split_at(2);
+    admin.move_files(&files, "cold");
+    wait_bucket_matches(&admin, &mock);
+    let before = object_bytes(&mock);
+
+    // Compaction moves the volume up, which leaves the garbage behind.
+    delete(&admin, deleted).await;
+    admin.until("the bucket has shrunk", || match object_bytes(&mock) {
+        bytes if bytes < before / 2 => Ok(()),
+        bytes => Err(format!("{bytes} of {before} bytes")),
+    });
+    admin.until_reply("the deleted files are collected", "cluster/status", |status| {
+        status["filer"]["copies"] == all.len() - deleted.len()
+    });
+    admin.wait_no_jobs();
+    admin.assert_intact(kept, "after compaction").await;
+    admin.move_files(kept, "cold");
+    wait_bucket_matches(&admin, &mock);
+    admin.assert_intact(kept, "after the second demotion").await;
+
+    delete(&admin, kept).await;
+    admin.until("the bucket is empty", || match object_bytes(&mock) {
+        0 => Ok(()),
+        bytes => Err(format!("{bytes} bytes")),
+    });
+}

@@ -1,0 +1,133 @@
+//! SIGKILL at each step of a move loses nothing and leaves nothing behind.
+
+use std::io::{Read, Seek, SeekFrom};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::admin::WITHIN;
+use super::files::{File, LARGE_BYTES};
+use super::store::Store;
+use crate::harness::{Stopwatch, amount, regular_files, seed, soaking};
+
+/// The directories that can hold volumes, with their tiers.
+const DIRECTORIES: [(&str, &str); 4] =
+    [("ssd/volume", "hot"), ("hdd/volume", "warm"), ("data/cold", "cold"), ("data/volume", "none")];
+/// The files of a volume at rest.
+const EXTENSIONS: [&str; 5] = ["vol", "state", "checkpoint", "tombstones", "scrub"];
+/// Demotion, upload and restore, for a volume that starts hot.
+const CYCLE: [&str; 3] = ["warm", "cold", "hot"];
+
+/// A server with one volume that is moved again and again.
+struct Subject {
+    store: Store,
+    volume: u64,
+    files: Vec<File>,
+}
+
+impl Subject {
+    async fn start(seed: u64) -> Self {
+        let store = Store::on_directory();
+        let admin = store.admin();
+        // In a soak run, the volume needs more than one object.
+        let count = if soaking() { 150 } else { 8 };
+        let files = File::many(&admin.api(), seed, "files", count, LARGE_BYTES).await;
+        let (volume, _) = admin.fullest_volume(&files);
+        admin.move_volumes([volume], "hot");
+        Self { store, volume, files }
+    }
+
+    /// Starts a move, and kills the server as soon as it logs `event`.
+    async fn kill_at(&mut self, event: &str, tier: &str) {
+        let admin = self.store.admin();
+        let mut log = std::fs::File::open(self.store.server.log_file()).unwrap();
+        log.seek(SeekFrom::End(0)).unwrap();
+        // A command would take so long to exit that the first steps would be over.
+        let request = format!("POST /api/nfs/volumes/{}/move?to={tier} HTTP/1.1", self.volume);
+        let answer = admin.0.raw(&format!("{request}\r\nContent-Length: 0"), b"").unwrap();
+        assert!(answer.status < 300, "{request}: {}{}", answer.text(), admin.state());
+        let (watch, mut new) = (Stopwatch::start(), Vec::new());
+        while !String::from_utf8_lossy(&new).contains(event) {
+            assert!(watch.elapsed() < WITHIN, "the move to {tier} never logged {event:?}{}", admin.state());
+            if log.read_to_end(&mut new).unwrap() == 0 {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
+        self.store.server.restart();
+        self.assert_move_completes(tier, &format!("killed at {event:?} of the move to {tier}")).await;
+    }
+
+    async fn assert_move_completes(&self, tier: &str, when: &str) {
+        println!("{when}");
+        let admin = self.store.admin();
+        admin.wait_no_jobs();
+        admin.wait_healthy(1);
+        assert_eq!(admin.volume(self.volume)["tier"], tier, "{when}{}", admin.state());
+        admin.assert_intact(&self.files, when).await;
+        admin.until(&format!("nothing is left behind ({when})"), || {
+            let left = self.leftovers(tier);
+            if !left.is_empty() {
+                return Err(left.join(", "));
+            }
+            admin.compare_bucket(self.store.home.archive_bytes(), LARGE_BYTES)
+        });
+    }
+
+    /// The volume's files in other tiers, and its temporary files.
+    fn leftovers(&self, tier: &str) -> Vec<String> {
+        let prefix = format!("{:08}.", self.volume);
+        let mut left = Vec::new();
+        for (directory, its_tier) in DIRECTORIES {
+            for file in regular_files(&self.store.home.path(directory)) {
+                let name = file.relative.display().to_string();
+                let is_expected = |extension| its_tier == tier && EXTENSIONS.contains(&extension);
+                if name.strip_prefix(&prefix).is_some_and(|extension| !is_expected(extension)) {
+                    left.push(format!("{directory}/{name}"));
+                }
+            }
+        }
+        left
+    }
+}
+
+#[tokio::test]
+async fn tiers_survive_a_kill_at_each_step_before_the_commit() {
+    let mut subject = Subject::start(seed()).await;
+    for event in ["move started", "copy started", "copy verified"] {
+        for tier in CYCLE {
+            subject.kill_at(event, tier).await;
+        }
+    }
+    subject.kill_at("object uploaded", "cold").await;
+    subject.kill_at("purge started", "hot").await;
+}
+
+#[tokio::test]
+async fn tiers_survive_a_kill_at_each_step_from_the_commit_on() {
+    let mut subject = Subject::start(seed()).await;
+    for event in ["move committed", "release started", "volume released"] {
+        for tier in CYCLE {
+            subject.kill_at(event, tier).await;
+        }
+    }
+    subject.store.admin().move_volumes([subject.volume], "cold");
+    subject.kill_at("objects purged", "hot").await;
+}
+
+#[tokio::test]
+async fn tiers_survive_kills_at_random_times() {
+    let seed = seed();
+    let (mut subject, mut random) = (Subject::start(seed).await, StdRng::seed_from_u64(seed));
+    for (round, tier) in (0..amount("HAY_ROUNDS", 2, 150)).zip(CYCLE.into_iter().cycle()) {
+        subject.store.admin().start_move(subject.volume, tier);
+        // The second kill hits the recovery from the first.
+        let delays = [0; 2].map(|_| Duration::from_millis(random.random_range(0..1_500)));
+        std::thread::sleep(delays[0]);
+        subject.store.server.start_and_kill(delays[1]);
+        subject.store.server.restart();
+        subject
+            .assert_move_completes(tier, &format!("round {round}, to {tier}, killed after {delays:?}"))
+            .await;
+    }
+}

@@ -1,0 +1,140 @@
+//! A `hay server` with three tiers, whose directories and configuration are in one temporary directory.
+
+use std::path::{Path, PathBuf};
+
+use hay_bucket_mock::GcsMock;
+use tempfile::TempDir;
+
+use super::admin::{Admin, list};
+use crate::harness::{Environment, Server, Start, regular_files};
+
+/// Settings with which only an operator's moves and garbage change a file's tier. The administrator's reads
+/// leave no heat, and one read by the tenant `premium` promotes a content.
+pub const MANUAL: &str = "check_every: 1s, promote_above: 1000000000, promote_reads: 4, default_weight: 0, \
+                          tenant_weights: {premium: 4}";
+
+/// The tier directories and configuration file of one process.
+pub struct Home(TempDir);
+
+impl Home {
+    pub fn new() -> Self {
+        Self(tempfile::Builder::new().prefix("hay-tiers-").tempdir().unwrap())
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn path_text(&self, name: &str) -> String {
+        self.path(name).display().to_string()
+    }
+
+    /// Writes the configuration file, and returns the flag that names it. `cold` and `tiering` are the
+    /// insides of YAML maps.
+    pub fn configure(&self, cold: &str, tiering: Option<&str>) -> String {
+        let (hot, warm) = (self.path_text("ssd"), self.path_text("hdd"));
+        let tiering = tiering.map(|settings| format!("tiering: {{{settings}}}\n")).unwrap_or_default();
+        let text = format!(
+            "storage:\n  tiers:\n    hot: {{dir: {hot:?}, max_size: 600MB}}\n    \
+             warm: {{dir: {warm:?}, max_size: 600MB}}\n    cold: {{{cold}}}\n{tiering}"
+        );
+        std::fs::write(self.path("tiers.yaml"), text).unwrap();
+        format!("--config={}", self.path_text("tiers.yaml"))
+    }
+
+    /// Creates the directory `archive`, and returns the settings that make it the cold tier.
+    pub fn archive(&self) -> String {
+        std::fs::create_dir_all(self.path("archive")).unwrap();
+        format!("url: \"file://{}\"", self.path_text("archive"))
+    }
+
+    /// The size of all files in `archive`, including interrupted uploads.
+    pub fn archive_bytes(&self) -> u64 {
+        let files = regular_files(&self.path("archive"));
+        files.iter().filter(|file| !is_probe(&file.relative)).map(|file| file.bytes).sum()
+    }
+
+    /// Writes a key file for the mock, and returns the variable that names it.
+    pub fn gcs_credentials(&self, mock: &GcsMock) -> Vec<(String, String)> {
+        let key = mock.write_key_file(self.0.path()).display().to_string();
+        vec![("GOOGLE_APPLICATION_CREDENTIALS".to_owned(), key)]
+    }
+}
+
+/// Whether an object is one with which a server tests the bucket.
+pub fn is_probe(name: impl AsRef<Path>) -> bool {
+    name.as_ref().iter().any(|part| part == "probe")
+}
+
+/// The settings of a cold tier on Google Cloud Storage.
+pub fn gcs(bucket: &str, endpoint: &str) -> String {
+    format!("url: \"gs://{bucket}/hay\", endpoint: {endpoint:?}")
+}
+
+/// The objects of volumes in the mock.
+pub fn objects(mock: &GcsMock) -> Vec<(String, Vec<u8>)> {
+    mock.objects().into_iter().filter(|(name, _)| !is_probe(name)).collect()
+}
+
+pub fn object_bytes(mock: &GcsMock) -> u64 {
+    objects(mock).iter().map(|(_, bytes)| bytes.len() as u64).sum()
+}
+
+pub struct Store {
+    // Declared first, so that the server ends before its directories are removed.
+    pub server: Server,
+    pub home: Home,
+}
+
+impl Store {
+    /// Starts a server on the directory `data` of `home`.
+    pub fn start(home: Home, args: &[&str], variables: Vec<(String, String)>) -> Self {
+        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+        let start = Start { dir: Some(home.path("data")), args, ..Start::default() };
+        Self { server: Server::start_in(start, Environment { working_dir: None, variables }), home }
+    }
+
+    /// Starts a server with the [`MANUAL`] settings and a `file://` bucket.
+    pub fn on_directory() -> Self {
+        let home = Home::new();
+        let config = home.configure(&home.archive(), Some(MANUAL));
+        let store = Self::start(home, &[&config], Vec::new());
+        store.admin().wait_healthy(1);
+        store
+    }
+
+    /// Starts a server with the [`MANUAL`] settings and the mock's bucket `archive`.
+    pub fn on_gcs(mock: &GcsMock, args: &[&str]) -> Self {
+        let home = Home::new();
+        let config = home.configure(&gcs("archive", &mock.endpoint()), Some(MANUAL));
+        let credentials = home.gcs_credentials(mock);
+        let store = Self::start(home, &[&[config.as_str()], args].concat(), credentials);
+        store.admin().wait_healthy(1);
+        store
+    }
+
+    /// Valid until the server restarts.
+    pub fn admin(&self) -> Admin {
+        Admin(self.server.endpoint())
+    }
+
+    /// Waits until the log since `log_offset` and both status commands report a problem with `bucket`.
+    pub fn wait_bucket_problem(&self, bucket: &str, log_offset: usize) {
+        let admin = self.admin();
+        admin.until("the log has the bucket's problem", || {
+            let is_problem = |line: &str| line.contains(" WARN ") || line.contains(" ERROR ");
+            let log = self.server.log().split_off(log_offset);
+            if log.lines().any(|line| is_problem(line) && line.contains(bucket)) { Ok(()) } else { Err(log) }
+        });
+        admin.until_reply("the status has the bucket's problem", "tiers", |status| {
+            list(&status["problems"]).iter().any(|problem| problem.as_str().unwrap().contains(bucket))
+        });
+        for command in ["tier", "cluster"] {
+            admin.until(&format!("hay {command} status shows the problem"), || {
+                let ran = admin.try_run(super::admin::WITHIN, &[command, "status"]);
+                let output = ran.text() + &ran.stderr;
+                if output.contains(bucket) { Ok(()) } else { Err(output) }
+            });
+        }
+    }
+}
