@@ -1,0 +1,89 @@
+//! The four requests, with the same results for every kind of store. Nothing here limits time or
+//! concurrency.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+
+use crate::directory::Directory;
+use crate::error::Cause;
+
+pub(crate) enum Backend {
+    Store(Arc<dyn ObjectStore>),
+    Directory(Directory),
+}
+
+impl Backend {
+    pub fn directory(&self) -> Option<&Directory> {
+        match self {
+            Self::Store(_) => None,
+            Self::Directory(directory) => Some(directory),
+        }
+    }
+
+    async fn store(&self) -> Result<Arc<dyn ObjectStore>, Cause> {
+        match self {
+            Self::Store(store) => Ok(store.clone()),
+            Self::Directory(directory) => directory.open().await,
+        }
+    }
+
+    pub async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Cause> {
+        self.store().await?.put(path, payload).await.map_err(not_about_an_object)?;
+        if let Some(directory) = self.directory() {
+            directory.mark_in_use();
+        }
+        Ok(())
+    }
+
+    /// `range` must not be empty.
+    pub async fn get(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Cause> {
+        let store = self.store().await?;
+        match store.get_range(path, range.clone()).await.map_err(Cause::from) {
+            Ok(bytes) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
+            // Stores clip a range that ends after the object.
+            Ok(bytes) if (bytes.len() as u64) < range.end - range.start => Err(Cause::ShortObject),
+            Ok(_) => Err(Cause::Unexpected),
+            // The library's error for a range that starts after the object is private.
+            Err(Cause::Unexpected) => match store.head(path).await {
+                Ok(object) if object.size < range.end => Err(Cause::ShortObject),
+                _ => Err(Cause::Unexpected),
+            },
+            Err(cause) => Err(cause),
+        }
+    }
+
+    /// The names and sizes of the objects directly in `folder`.
+    pub async fn list(&self, folder: &Path) -> Result<Vec<(String, u64)>, Cause> {
+        let mut objects = self.store().await?.list(Some(folder));
+        let mut found = Vec::new();
+        while let Some(object) = objects.try_next().await.map_err(not_about_an_object)? {
+            if object.location.parent().as_ref() == Some(folder)
+                && let Some(name) = object.location.filename()
+            {
+                found.push((name.to_owned(), object.size));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Succeeds if the object does not exist.
+    pub async fn delete(&self, path: &Path) -> Result<(), Cause> {
+        match self.store().await?.delete(path).await.map_err(Cause::from) {
+            Err(Cause::NoObject) => Ok(()),
+            other => other,
+        }
+    }
+}
+
+/// A put or a list needs no existing object, so a server that reports a missing one is misconfigured.
+fn not_about_an_object(error: object_store::Error) -> Cause {
+    match Cause::from(error) {
+        cause if cause.is_missing() => Cause::Unexpected,
+        cause => cause,
+    }
+}

@@ -1,0 +1,317 @@
+//! One cluster's objects in a bucket, and the limits on calls to it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt, stream};
+use hay_common::clock::SharedClock;
+use hay_common::ids::{ClusterId, NodeId, VolumeId};
+use hay_common::tiers::ObjectName;
+use object_store::PutPayload;
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::backend::Backend;
+use crate::breaker::Breaker;
+use crate::cloud::{self, Variables};
+use crate::config::{BucketConfig, Location};
+use crate::directory::Directory;
+use crate::error::{BucketError, Cause, Subject};
+use crate::limits::{
+    DELETES_IN_FLIGHT_MAX, GET_TIMEOUT, GET_TIMEOUT_PER_MIB, GETS_IN_FLIGHT_MAX, LIST_TIMEOUT,
+    OTHERS_IN_FLIGHT_MAX, PUT_TIMEOUT_PER_MIB, WRITE_TIMEOUT,
+};
+
+/// A client for the objects of one cluster. Its calls need a tokio runtime with timers.
+pub struct Bucket {
+    backend: Backend,
+    subject: Subject,
+    /// `PREFIX/CLUSTER`.
+    root: Path,
+    clock: SharedClock,
+    /// Gets have their own lane, so that slow or refused uploads do not affect reads.
+    gets: Lane,
+    others: Lane,
+    problem: Mutex<Option<BucketError>>,
+    requests: AtomicU64,
+}
+
+struct Lane {
+    permits: Semaphore,
+    breaker: Mutex<Breaker>,
+}
+
+impl Lane {
+    fn new(in_flight_max: usize) -> Self {
+        Self { permits: Semaphore::new(in_flight_max), breaker: Mutex::default() }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Operation {
+    Get { bytes: u64 },
+    Put { bytes: u64 },
+    List,
+    Delete,
+}
+
+impl Operation {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Get { .. } => "get",
+            Self::Put { .. } => "put",
+            Self::List => "list",
+            Self::Delete => "delete",
+        }
+    }
+
+    pub fn timeout(self) -> Duration {
+        let scaled =
+            |per_mib: Duration, bytes: u64| per_mib * u32::try_from(bytes >> 10).unwrap_or(u32::MAX) / 1024;
+        match self {
+            Self::Get { bytes } => GET_TIMEOUT + scaled(GET_TIMEOUT_PER_MIB, bytes),
+            Self::Put { bytes } => WRITE_TIMEOUT + scaled(PUT_TIMEOUT_PER_MIB, bytes),
+            Self::List => LIST_TIMEOUT,
+            Self::Delete => WRITE_TIMEOUT,
+        }
+    }
+}
+
+/// A request that has not started. It is boxed to keep the callers' futures small.
+type Request<'a, T> = BoxFuture<'a, Result<T, Cause>>;
+
+impl Bucket {
+    /// Reads the credentials from the environment, and sends no request. A `file://` directory need not exist
+    /// yet: calls fail until it does, and never create it.
+    pub fn connect(
+        config: &BucketConfig,
+        cluster: ClusterId,
+        clock: SharedClock,
+    ) -> Result<Arc<Self>, BucketError> {
+        Self::connect_with(config, cluster, clock, &|name| std::env::var(name).ok())
+    }
+
+    pub(crate) fn connect_with(
+        config: &BucketConfig,
+        cluster: ClusterId,
+        clock: SharedClock,
+        variables: Variables<'_>,
+    ) -> Result<Arc<Self>, BucketError> {
+        let location = config.parse()?;
+        let label = config.label();
+        let (backend, prefix, credentials) = match location {
+            Location::Directory(path) => {
+                let root = std::path::absolute(path).map_err(|error| {
+                    BucketError::new(format!("{label} cannot be resolved ({error}); use an absolute path"))
+                })?;
+                (Backend::Directory(Directory::new(root, cluster)), Path::default(), None)
+            }
+            Location::Cloud(location) => {
+                let store = cloud::open(&location, variables)
+                    .map_err(|error| BucketError::new(format!("{label}: {error}")))?;
+                let hint = cloud::credentials_hint(&location);
+                (Backend::Store(store), location.prefix, Some(hint))
+            }
+        };
+        Ok(Self::new(backend, Subject { label, credentials }, prefix.join(cluster.to_string()), clock))
+    }
+
+    /// An empty bucket for tests. It uses no threads, so it suits a simulation.
+    pub fn in_memory(cluster: ClusterId, clock: SharedClock) -> Arc<Self> {
+        let subject = Subject { label: "bucket \"memory\"".to_owned(), credentials: None };
+        Self::new(Backend::Store(Arc::new(InMemory::new())), subject, cluster.to_string().into(), clock)
+    }
+
+    fn new(backend: Backend, subject: Subject, root: Path, clock: SharedClock) -> Arc<Self> {
+        metrics::counter!("hay_bucket_errors_total").increment(0);
+        Arc::new(Self {
+            backend,
+            subject,
+            root,
+            clock,
+            gets: Lane::new(GETS_IN_FLIGHT_MAX),
+            others: Lane::new(OTHERS_IN_FLIGHT_MAX),
+            problem: Mutex::new(None),
+            requests: AtomicU64::new(0),
+        })
+    }
+
+    /// Declares that the cluster has stored objects here before. A `file://` directory without the cluster's
+    /// subdirectory then counts as unmounted. Otherwise that is noticed only if it disappears while in use.
+    pub fn expect_objects(&self) {
+        if let Some(directory) = self.backend.directory() {
+            directory.mark_in_use();
+        }
+    }
+
+    /// Stores the concatenated `parts`, replacing an object of that name. It is durable on return.
+    pub async fn put(
+        &self,
+        volume: VolumeId,
+        name: ObjectName,
+        parts: Vec<Bytes>,
+    ) -> Result<(), BucketError> {
+        let path = self.object(volume, name);
+        let payload: PutPayload = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        let operation = Operation::Put { bytes: payload.content_length() as u64 };
+        self.call(operation, &path, self.backend.put(&path, payload).boxed()).await
+    }
+
+    /// Returns exactly `range`, with one request. An empty range takes none.
+    pub async fn get(
+        &self,
+        volume: VolumeId,
+        name: ObjectName,
+        range: Range<u64>,
+    ) -> Result<Bytes, BucketError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let path = self.object(volume, name);
+        let operation = Operation::Get { bytes: range.end - range.start };
+        self.call(operation, &path, self.backend.get(&path, range).boxed()).await
+    }
+
+    /// The volume's objects and their sizes. Names that [`Bucket::put`] would not write are ignored.
+    pub async fn list(&self, volume: VolumeId) -> Result<BTreeMap<ObjectName, u64>, BucketError> {
+        let folder = self.folder(volume);
+        let objects = self.call(Operation::List, &folder, self.backend.list(&folder).boxed()).await?;
+        Ok(objects.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, size))).collect())
+    }
+
+    /// Deletes the matching objects and returns their number. In a directory, it also deletes their
+    /// interrupted uploads, which are not counted, and the volume's subdirectory if that is then empty.
+    pub async fn delete_where(
+        &self,
+        volume: VolumeId,
+        matches: &(dyn Fn(ObjectName) -> bool + Sync),
+    ) -> Result<usize, BucketError> {
+        let names: Vec<ObjectName> =
+            self.list(volume).await?.into_keys().filter(|name| matches(*name)).collect();
+        let count = names.len();
+        stream::iter(names.into_iter().map(Ok))
+            .try_for_each_concurrent(DELETES_IN_FLIGHT_MAX, |name| self.delete(volume, name))
+            .await?;
+        if let Some(directory) = self.backend.directory() {
+            let folder = self.folder(volume);
+            let cleanup = async {
+                directory.delete_uploads(&folder, &|name| name.parse().is_ok_and(matches)).await?;
+                directory.prune(&folder).await
+            };
+            self.call(Operation::Delete, &folder, cleanup.boxed()).await?;
+        }
+        Ok(count)
+    }
+
+    async fn delete(&self, volume: VolumeId, name: ObjectName) -> Result<(), BucketError> {
+        let path = self.object(volume, name);
+        self.call(Operation::Delete, &path, self.backend.delete(&path).boxed()).await
+    }
+
+    /// Writes, reads, lists and deletes a small object, regardless of the circuit breakers and concurrency
+    /// limits. Success closes the breakers and clears [`Bucket::problem`].
+    pub async fn probe(&self, server: NodeId) -> Result<(), BucketError> {
+        let (folder, name) = (self.root.clone().join("probe"), server.to_string());
+        if let Err(cause) = self.round_trip(&folder, &name).await {
+            let cause = if cause.is_missing() { Cause::Inconsistent } else { cause };
+            let error = self.subject.error(&cause, &folder);
+            *self.problem.lock() = Some(error.clone());
+            return Err(error);
+        }
+        self.gets.breaker.lock().succeeded();
+        self.others.breaker.lock().succeeded();
+        *self.problem.lock() = None;
+        Ok(())
+    }
+
+    async fn round_trip(&self, folder: &Path, name: &str) -> Result<(), Cause> {
+        let path = folder.clone().join(name);
+        let data = Bytes::from(format!("{name} {}\n", self.clock.wall_ms()));
+        let bytes = data.len() as u64;
+        self.send(Operation::Put { bytes }, self.backend.put(&path, data.clone().into()).boxed()).await?;
+        let read = self.send(Operation::Get { bytes }, self.backend.get(&path, 0..bytes).boxed()).await?;
+        let listed = self.send(Operation::List, self.backend.list(folder).boxed()).await?;
+        let delete = async {
+            self.backend.delete(&path).await?;
+            match self.backend.directory() {
+                Some(directory) => directory.delete_uploads(folder, &|object| object == name).await,
+                None => Ok(()),
+            }
+        };
+        self.send(Operation::Delete, delete.boxed()).await?;
+        if read != data || !listed.contains(&(name.to_owned(), bytes)) {
+            return Err(Cause::Inconsistent);
+        }
+        Ok(())
+    }
+
+    /// The last failure other than a missing object, until a probe succeeds.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.lock().as_ref().map(ToString::to_string)
+    }
+
+    /// Requests so far. Retries and further pages of a listing are not counted.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
+    }
+
+    fn folder(&self, volume: VolumeId) -> Path {
+        self.root.clone().join(format!("{:08}", volume.0))
+    }
+
+    fn object(&self, volume: VolumeId, name: ObjectName) -> Path {
+        self.folder(volume).join(name.to_string())
+    }
+
+    /// Sends a request, subject to its lane's concurrency limit and circuit breaker.
+    async fn call<T>(
+        &self,
+        operation: Operation,
+        path: &Path,
+        request: Request<'_, T>,
+    ) -> Result<T, BucketError> {
+        let lane = if matches!(operation, Operation::Get { .. }) { &self.gets } else { &self.others };
+        lane.breaker.lock().check(self.clock.monotonic())?;
+        // A long queue is no failure of the bucket, so the breaker does not count it.
+        let Ok(Ok(_permit)) = timeout(operation.timeout(), lane.permits.acquire()).await else {
+            return Err(self.subject.error(&Cause::Busy, path));
+        };
+        // The breaker may have opened during the wait.
+        lane.breaker.lock().admit(self.clock.monotonic())?;
+        let result = self.send(operation, request).await.map_err(|cause| self.subject.error(&cause, path));
+        match &result {
+            Err(error) if !error.is_missing() => {
+                lane.breaker.lock().failed(error, self.clock.monotonic());
+                *self.problem.lock() = Some(error.clone());
+            }
+            _ => lane.breaker.lock().succeeded(),
+        }
+        result
+    }
+
+    async fn send<T>(&self, operation: Operation, request: Request<'_, T>) -> Result<T, Cause> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        metrics::counter!("hay_bucket_requests_total", "operation" => operation.name()).increment(1);
+        let limit = operation.timeout();
+        let result = timeout(limit, request).await.unwrap_or(Err(Cause::Timeout(limit)));
+        if result.is_err() {
+            metrics::counter!("hay_bucket_errors_total").increment(1);
+        }
+        result
+    }
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.subject.label)
+    }
+}

@@ -1,0 +1,197 @@
+//! Why a call failed, and the message that an operator reads.
+//!
+//! Messages are built from [`Cause`] alone. They never quote object_store's errors or a response body, which
+//! can echo the access key id and the signature.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io, iter};
+
+use object_store::client::HttpError;
+use object_store::path::Path;
+
+use crate::limits::DETAIL_CHARS_MAX;
+
+/// Invalid settings or a failed call. The message names the bucket, the cause and the next step.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct BucketError {
+    message: Arc<str>,
+    missing: bool,
+}
+
+impl BucketError {
+    pub(crate) fn new(message: impl Into<Arc<str>>) -> Self {
+        Self { message: message.into(), missing: false }
+    }
+
+    /// Whether the bucket works, but the object does not exist or is too short for the range.
+    pub fn is_missing(&self) -> bool {
+        self.missing
+    }
+}
+
+/// An HTTP status other than success, with the error code from the body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub status: u16,
+    pub code: Option<String>,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.code {
+            Some(code) => write!(f, "{} {code}", self.status),
+            None => write!(f, "{}", self.status),
+        }
+    }
+}
+
+/// The text of each variant continues a sentence whose subject is the bucket.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Cause {
+    #[error("has no such object")]
+    NoObject,
+    #[error("has a truncated object")]
+    ShortObject,
+    #[error("does not exist (404 NoSuchBucket)")]
+    NoBucket,
+    #[error("refused the credentials ({0})")]
+    Denied(Refusal),
+    #[error("is in another region or at another address ({0})")]
+    Elsewhere(Refusal),
+    #[error("is throttling requests or unavailable ({0})")]
+    Throttled(Refusal),
+    #[error("has a server error ({0})")]
+    ServerError(Refusal),
+    #[error("rejected the request ({0})")]
+    Rejected(Refusal),
+    #[error("is unreachable ({0})")]
+    Unreachable(String),
+    #[error("has no credentials, because the service that issues them failed ({0})")]
+    NoCredentials(String),
+    #[error("did not answer within {:.1} s", .0.as_secs_f64())]
+    Timeout(Duration),
+    #[error("has too many requests in flight")]
+    Busy,
+    #[error("is not an existing directory")]
+    NoDirectory,
+    #[error("has lost its subdirectory {0} and seems to be unmounted")]
+    Unmounted(String),
+    #[error("has an I/O error ({0})")]
+    Io(String),
+    #[error("did not return the object that was just written")]
+    Inconsistent,
+    #[error("sent a reply that is not understood, or its credentials could not be loaded")]
+    Unexpected,
+}
+
+impl Cause {
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::NoObject | Self::ShortObject)
+    }
+}
+
+impl From<Refusal> for Cause {
+    fn from(refusal: Refusal) -> Self {
+        match (refusal.status, refusal.code.as_deref()) {
+            // Any other 404 comes from a wrong bucket or from a server that is no object store.
+            (404, Some("NoSuchKey")) => Self::NoObject,
+            (404, Some("NoSuchBucket")) => Self::NoBucket,
+            (416, _) => Self::ShortObject,
+            (403, Some("InvalidObjectState" | "RequestTimeTooSkewed")) => Self::Rejected(refusal),
+            (401 | 403, _) | (400, Some("ExpiredToken" | "InvalidToken")) => Self::Denied(refusal),
+            (300..400, _) | (400, Some("AuthorizationHeaderMalformed")) => Self::Elsewhere(refusal),
+            (429 | 503, _) => Self::Throttled(refusal),
+            (408 | 500.., _) => Self::ServerError(refusal),
+            _ => Self::Rejected(refusal),
+        }
+    }
+}
+
+impl From<io::Error> for Cause {
+    fn from(error: io::Error) -> Self {
+        Self::Io(root_cause(&error))
+    }
+}
+
+impl From<object_store::Error> for Cause {
+    fn from(error: object_store::Error) -> Self {
+        if let Some(cause) = find::<Self>(&error) {
+            return cause.clone();
+        }
+        // The transport turns every HTTP status into a `Cause`, so this comes from a directory or memory.
+        if matches!(error, object_store::Error::NotFound { .. }) {
+            return Self::NoObject;
+        }
+        if let Some(error) = find::<HttpError>(&error) {
+            return Self::Unreachable(root_cause(error));
+        }
+        find::<io::Error>(&error).map_or(Self::Unexpected, |error| Self::Io(root_cause(error)))
+    }
+}
+
+fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    iter::successors(Some(error), |&error| error.source())
+}
+
+fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    chain(error).find_map(|error| error.downcast_ref())
+}
+
+/// The innermost message, such as "Connection refused". The outer ones quote URLs.
+pub(crate) fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let text = chain(error).last().unwrap_or(error).to_string();
+    text.chars().filter(|c| !c.is_control()).take(DETAIL_CHARS_MAX).collect()
+}
+
+/// What the errors of one bucket say about it.
+pub(crate) struct Subject {
+    /// Such as `bucket "s3://archive/hay"`.
+    pub label: String,
+    /// What to check if the credentials are refused. `None` if the bucket is local.
+    pub credentials: Option<&'static str>,
+}
+
+impl Subject {
+    pub fn error(&self, cause: &Cause, object: &Path) -> BucketError {
+        let (label, step) = (&self.label, self.next_step(cause));
+        let message = match cause {
+            Cause::NoObject | Cause::ShortObject => format!("{label} {cause}: {object}; {step}"),
+            Cause::Denied(_) => format!(
+                "{label} {cause}; check {}, and the permission to get, put, list and delete",
+                self.credentials.unwrap_or("cold.credentials")
+            ),
+            _ => format!("{label} {cause}; {step}"),
+        };
+        BucketError { message: message.into(), missing: cause.is_missing() }
+    }
+
+    fn next_step(&self, cause: &Cause) -> &'static str {
+        match cause {
+            Cause::NoObject | Cause::ShortObject => "restore the object",
+            Cause::NoBucket => "create it, or correct cold.url",
+            Cause::Elsewhere(_) => "check cold.region and cold.endpoint",
+            Cause::Throttled(_) | Cause::ServerError(_) => {
+                "retry later, and check the service's status and request limits"
+            }
+            Cause::Rejected(refusal) => match refusal.code.as_deref() {
+                Some("InvalidObjectState") => "move the objects to a storage class that needs no restore",
+                Some("RequestTimeTooSkewed") => "correct this machine's clock",
+                _ => "check cold.url and cold.endpoint",
+            },
+            Cause::Denied(_) | Cause::NoCredentials(_) => {
+                "check the machine's role or service account, or set cold.credentials to env"
+            }
+            Cause::Busy => "retry later",
+            Cause::NoDirectory => "mount or create it, or correct cold.url",
+            Cause::Unmounted(_) => "mount it, or create that subdirectory if the contents are lost",
+            _ if self.credentials.is_none() => "check the file system, its permissions and its free space",
+            Cause::Unreachable(_) | Cause::Timeout(_) => "check cold.endpoint, the server and the network",
+            Cause::Io(_) | Cause::Inconsistent | Cause::Unexpected => {
+                "check cold.endpoint and cold.credentials"
+            }
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The cold tier's object storage: S3, Google Cloud Storage or a directory, behind one interface.
+//!
+//! [`Bucket`] names the objects (docs/formats/tiers.md) and bounds every call in time and concurrency, so
+//! that an outage of the bucket does not hold up its callers. No error contains a credential.
+
+mod backend;
+mod breaker;
+mod bucket;
+mod cloud;
+mod config;
+mod directory;
+mod error;
+mod limits;
+mod transport;
+
+#[cfg(test)]
+mod tests;
+
+pub use hay_common::tiers::ObjectName;
+
+pub use crate::bucket::Bucket;
+pub use crate::config::{BucketConfig, CredentialSource};
+pub use crate::error::BucketError;

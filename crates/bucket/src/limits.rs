@@ -1,0 +1,51 @@
+//! The limits of this crate.
+
+use std::time::Duration;
+
+/// The length of a bucket's URL or endpoint. With `DETAIL_CHARS_MAX`, it bounds the length of errors.
+pub(crate) const URL_BYTES_MAX: usize = 512;
+/// The length of a region's name, which becomes one label of a host name.
+pub(crate) const REGION_BYTES_MAX: usize = 63;
+/// The size of a Google service account key file. Real ones have about 2 KiB.
+pub(crate) const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// How much of an error response is searched for its error code.
+pub(crate) const ERROR_BODY_BYTES_MAX: usize = 4 << 10;
+/// The length of a server's error code, such as `NoSuchBucket`.
+pub(crate) const ERROR_CODE_BYTES_MAX: usize = 48;
+/// How much of an operating system's or TLS library's message an error quotes.
+pub(crate) const DETAIL_CHARS_MAX: usize = 200;
+
+/// Gets in flight.
+pub(crate) const GETS_IN_FLIGHT_MAX: usize = 64;
+/// Puts, lists and deletes in flight.
+pub(crate) const OTHERS_IN_FLIGHT_MAX: usize = 16;
+/// Deletes in flight for one call. It is below `OTHERS_IN_FLIGHT_MAX`, so that a purge cannot block uploads.
+pub(crate) const DELETES_IN_FLIGHT_MAX: usize = 8;
+
+/// The time for a get of a small range, with its retries. A client is waiting for it.
+pub(crate) const GET_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The additional time for each MiB of a get.
+pub(crate) const GET_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
+/// The time for a small put or a delete, with its retries.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The additional time for each MiB of a put.
+pub(crate) const PUT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(3);
+/// The time for all pages of one volume's listing.
+pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time to connect. It is below `GET_TIMEOUT`, so that a get can try a second address.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long an unused connection is kept. S3 closes its end after about 20 seconds.
+pub(crate) const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Retries of one request after a transport error, a server error or throttling.
+pub(crate) const RETRIES_MAX: usize = 3;
+/// The pause before the first retry.
+pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The longest pause between retries.
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// Consecutive failures that open a circuit breaker.
+pub(crate) const BREAKER_FAILURES: u32 = 5;
+/// The interval between the trial calls that an open circuit breaker lets through.
+pub(crate) const BREAKER_TRIAL_INTERVAL: Duration = Duration::from_secs(1);

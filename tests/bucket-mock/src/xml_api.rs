@@ -1,0 +1,170 @@
+//! The XML API's requests and responses, without I/O.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::ops::Range;
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
+use http::request::Parts;
+use http::{Method, Response};
+use http_body_util::Full;
+use percent_encoding::percent_decode_str;
+
+use crate::GcsMock;
+
+type Reply = http::Result<Response<Full<Bytes>>>;
+
+/// A request's decoded head.
+pub(crate) struct Call {
+    pub method: Method,
+    bucket: String,
+    /// Empty for a listing.
+    pub object: String,
+    pub range: Option<String>,
+    query: BTreeMap<String, String>,
+}
+
+impl Call {
+    pub fn parse(head: &Parts) -> Self {
+        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let path = head.uri.path().trim_start_matches('/');
+        let (bucket, object) = path.split_once('/').unwrap_or((path, ""));
+        let pairs = head.uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+        Self {
+            method: head.method.clone(),
+            bucket: decode(bucket),
+            object: decode(object),
+            range: head.headers.get(RANGE).and_then(|value| value.to_str().ok()).map(str::to_owned),
+            query: pairs.map(|(name, value)| (decode(name), decode(&value.replace('+', " ")))).collect(),
+        }
+    }
+}
+
+struct Object {
+    data: Bytes,
+    generation: u64,
+}
+
+pub(crate) struct Store {
+    bucket: String,
+    objects: BTreeMap<String, Object>,
+    generation: u64,
+}
+
+impl Store {
+    pub fn new(bucket: &str) -> Self {
+        Self { bucket: bucket.to_owned(), objects: BTreeMap::new(), generation: 0 }
+    }
+
+    pub fn objects(&self) -> BTreeMap<String, Vec<u8>> {
+        self.objects.iter().map(|(name, object)| (name.clone(), object.data.to_vec())).collect()
+    }
+
+    pub fn insert(&mut self, name: &str, data: Bytes) {
+        self.generation += 1;
+        self.objects.insert(name.to_owned(), Object { data, generation: self.generation });
+    }
+
+    /// Returns whether the object existed.
+    pub fn remove(&mut self, name: &str) -> bool {
+        self.objects.remove(name).is_some()
+    }
+
+    pub fn answer(&mut self, call: &Call, body: Bytes) -> Reply {
+        if call.bucket != self.bucket {
+            return error(404, "NoSuchBucket", "The specified bucket does not exist.");
+        }
+        match (&call.method, call.object.as_str()) {
+            (&Method::GET, "") => self.list(call),
+            (_, "") => error(501, "NotImplemented", "The mock does not manage buckets."),
+            (&Method::GET | &Method::HEAD, _) => self.get(call),
+            (&Method::PUT, name) => {
+                self.insert(name, body);
+                Response::builder().header(ETAG, format!("\"{}\"", self.generation)).body(Full::default())
+            }
+            (&Method::DELETE, name) => match self.remove(name) {
+                true => Response::builder().status(204).body(Full::default()),
+                false => no_such_key(),
+            },
+            _ => error(501, "NotImplemented", "The mock does not support this method."),
+        }
+    }
+
+    fn get(&self, call: &Call) -> Reply {
+        let Some(object) = self.objects.get(&call.object) else { return no_such_key() };
+        let size = object.data.len();
+        let response = Response::builder()
+            .header(ETAG, format!("\"{}\"", object.generation))
+            .header(LAST_MODIFIED, "Thu, 01 Jan 1970 00:00:00 GMT");
+        let Some(header) = &call.range else {
+            return response.header(CONTENT_LENGTH, size).body(object.data.clone().into());
+        };
+        let Some(range) = satisfiable(header, size) else {
+            return error(416, "InvalidRange", "The requested range cannot be satisfied.");
+        };
+        response
+            .status(206)
+            .header(CONTENT_RANGE, format!("bytes {}-{}/{size}", range.start, range.end - 1))
+            .header(CONTENT_LENGTH, range.len())
+            .body(object.data.slice(range).into())
+    }
+
+    /// The continuation token is the name of the next page's first object.
+    fn list(&self, call: &Call) -> Reply {
+        let prefix = call.query.get("prefix").cloned().unwrap_or_default();
+        let start = call.query.get("continuation-token").unwrap_or(&prefix).clone();
+        let mut objects = self.objects.range(start..).take_while(|(name, _)| name.starts_with(&prefix));
+        let mut xml = String::from("<ListBucketResult>");
+        for (name, object) in objects.by_ref().take(GcsMock::PAGE_OBJECTS) {
+            let _ = write!(
+                xml,
+                "<Contents><Key>{}</Key><Size>{}</Size><LastModified>1970-01-01T00:00:00.000Z</LastModified>\
+                 </Contents>",
+                escape(name),
+                object.data.len()
+            );
+        }
+        if let Some((next, _)) = objects.next() {
+            let _ = write!(xml, "<NextContinuationToken>{}</NextContinuationToken>", escape(next));
+        }
+        document(200, &(xml + "</ListBucketResult>"))
+    }
+}
+
+/// Parses `bytes=FIRST-LAST` or `bytes=FIRST-`, and clips it to the object.
+fn satisfiable(header: &str, size: usize) -> Option<Range<usize>> {
+    let (first, last) = header.strip_prefix("bytes=")?.split_once('-')?;
+    let end = if last.is_empty() { size } else { last.parse::<usize>().ok()?.saturating_add(1).min(size) };
+    Some(first.parse().ok()?..end).filter(|range| !range.is_empty())
+}
+
+pub(crate) fn injected_error(status: u16, head: &Parts) -> Reply {
+    let code = match status {
+        403 => "AccessDenied",
+        404 => "NoSuchKey",
+        429 | 503 => "SlowDown",
+        _ => "InternalError",
+    };
+    let header =
+        |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let (authorization, token) = (header(AUTHORIZATION.as_str()), header("x-amz-security-token"));
+    error(status, code, &format!("Injected fault for {authorization} {token}"))
+}
+
+fn no_such_key() -> Reply {
+    error(404, "NoSuchKey", "The specified key does not exist.")
+}
+
+fn error(status: u16, code: &str, message: &str) -> Reply {
+    document(status, &format!("<Error><Code>{code}</Code><Message>{}</Message></Error>", escape(message)))
+}
+
+fn document(status: u16, xml: &str) -> Reply {
+    let body = format!("<?xml version='1.0' encoding='UTF-8'?>{xml}");
+    Response::builder().status(status).header(CONTENT_TYPE, "application/xml").body(body.into())
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
