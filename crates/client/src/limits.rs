@@ -75,3 +75,13 @@ pub const LOCATE_PATIENCE: Duration = Duration::from_secs(1);
 pub const LOCATE_CONFIRM_AGAIN: Duration = Duration::from_secs(5);
 /// Maximum number of remembered leaders outside the configured list.
 pub const GROUP_LEARNED_MAX: usize = 4;
+
+// ---- tiers ----
+
+/// How long a write waits for demotion to free space.
+pub const DEMOTION_WAIT: Duration = Duration::from_secs(120);
+/// Interval between the attempts of a write that waits for demotion.
+pub const DEMOTION_RETRY: Duration = Duration::from_millis(200);
+/// The time that the masters need to learn that a server is full. A lease that is requested later and still
+/// prefers the server means that it has space again.
+pub const FULL_REPORT_DELAY: Duration = Duration::from_secs(1);

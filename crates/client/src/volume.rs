@@ -83,11 +83,18 @@ pub struct VolumeClient {
     peers: Peers,
     /// The hedge budget for reads.
     hedges: Arc<HedgeBudget>,
+    /// How many times each read counts towards the heat of its content.
+    weight: u32,
 }
 
 impl VolumeClient {
     pub fn new(peers: Peers) -> Self {
-        Self { peers, hedges: Arc::default() }
+        Self { peers, hedges: Arc::default(), weight: 1 }
+    }
+
+    /// Returns a client whose reads count `weight` times towards the heat of their content.
+    pub fn with_weight(&self, weight: u32) -> Self {
+        Self { weight, ..self.clone() }
     }
 
     /// Appends one needle to the leased volume. On success, it is on disk on every replica. This does not

@@ -2,6 +2,8 @@
 //!
 //! A failed append is retried on another volume. A slow append is hedged on another volume, and the first
 //! success wins. A losing append may leave an orphan needle, as any lost reply can.
+//!
+//! When all disks are full but demotion is freeing space, a write waits instead of failing.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,10 +18,13 @@ use hay_common::limits::SMALL_CONTENT_BYTES_MAX;
 use hay_common::model::{Codec, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use tokio::time::Instant;
 
 use crate::grpc::volume::Needle;
 use crate::hedges::HedgeBudget;
-use crate::limits::{HEDGE_AFTER, HEDGE_AGAIN, HEDGE_BYTES_PER_S, HEDGES_PER_APPEND_MAX};
+use crate::limits::{
+    DEMOTION_RETRY, DEMOTION_WAIT, HEDGE_AFTER, HEDGE_AGAIN, HEDGE_BYTES_PER_S, HEDGES_PER_APPEND_MAX,
+};
 use crate::master::{MasterClient, Writable};
 use crate::volume::{VolumeClient, is_of_server};
 
@@ -86,7 +91,7 @@ impl Writer {
     /// Like `store`, but uses a volume of `class` regardless of the size.
     ///
     /// # Errors
-    /// Returns the failure of the last attempt.
+    /// Returns the failure of the last attempt, or `unavailable` if demotion does not free space in time.
     pub async fn store_in(
         &self,
         class: SizeClass,
@@ -96,30 +101,57 @@ impl Writer {
     ) -> Result<Stored, Failure> {
         let content = Content { key, codec, class, data };
         self.0.hedges.earn(content.data.len());
-        let mut attempt = 0;
+        let (mut attempt, mut deadline) = (0, None);
         loop {
             attempt += 1;
-            let failure = match self.0.master.writable(class).await {
-                // No volume is left, and the masters have no space for a new one.
-                Err(failure) if failure.code == ErrorCode::StorageFull => return Err(failure),
-                Err(failure) => failure,
+            let (failure, has_volume) = match self.0.master.writable(class).await {
+                Err(failure) => (failure, false),
                 Ok(first) => match self.try_hedged(first, &content).await {
                     Ok(stored) => return Ok(stored),
-                    Err(failure) => failure,
+                    Err(failure) => (failure, true),
                 },
             };
-            // One full disk is no reason to fail, but if all are full the client should get the error
-            // quickly.
-            let is_full = failure.code == ErrorCode::StorageFull && !self.0.master.may_have_room(class).await;
-            if is_full || !elsewhere(failure.code) {
-                return Err(failure);
+            // One full disk is no reason to fail, but if all are full, or the masters have no space for a new
+            // volume, the client should get the error quickly.
+            let is_full = failure.code == ErrorCode::StorageFull
+                && !(has_volume && self.0.master.may_have_room(class).await);
+            let pause = match is_full || !elsewhere(failure.code) {
+                true => None,
+                false => REPEATS.pause(attempt, self.0.random.as_ref()),
+            };
+            let lacks_space = match failure.code {
+                // A replicated volume reports a full disk by becoming read-only.
+                ErrorCode::StorageFull | ErrorCode::VolumeNotWritable => pause.is_none(),
+                // The leader's `unavailable` may arrive as another master's `not_leader`.
+                code => !has_volume && elsewhere(code),
+            };
+            if lacks_space && self.0.master.is_demoting() {
+                let deadline = *deadline.get_or_insert_with(|| Instant::now() + DEMOTION_WAIT);
+                self.wait_for_demotion(deadline, &failure).await?;
+                attempt = 0;
+                continue;
             }
-            let Some(pause) = REPEATS.pause(attempt, self.0.random.as_ref()) else { return Err(failure) };
+            let Some(pause) = pause else { return Err(failure) };
             tracing::debug!(code = %failure.code, attempt, "a content is repeated on another volume");
             if attempt > 1 {
                 tokio::time::sleep(pause).await;
             }
         }
+    }
+
+    /// Requests a new lease and pauses before the next attempt. Fails once `deadline` has passed.
+    async fn wait_for_demotion(&self, deadline: Instant, cause: &Failure) -> Result<(), Failure> {
+        if Instant::now() >= deadline {
+            let text = format!(
+                "no space for new content after {} s: demotion is not keeping up with writes ({cause}); \
+                 retry later, or check `hay tier status`",
+                DEMOTION_WAIT.as_secs()
+            );
+            return Err(Failure::new(ErrorCode::Unavailable, text));
+        }
+        self.0.master.request_lease();
+        tokio::time::sleep(DEMOTION_RETRY).await;
+        Ok(())
     }
 
     /// Returns the number of replicas that a small content would get now.

@@ -8,10 +8,11 @@ use hay_common::random::SharedRandom;
 use hay_proto::rpc::{BoxStream, Credentials, DynMaster, remote_master};
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
-    AdoptVolumesReply, AdoptVolumesRequest, ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply,
-    ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, ForgetServerReply, ForgetServerRequest,
-    HeartbeatCommand, HeartbeatReport, LeaseWriteRequest, RepairVolumeReply, RepairVolumeRequest,
-    SealVolumeReply, SealVolumeRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
+    AdoptVolumesReply, AdoptVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest,
+    ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, ForgetServerReply,
+    ForgetServerRequest, HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest,
+    MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest, SealVolumeReply, SealVolumeRequest,
+    TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -135,5 +136,29 @@ impl Master for Masters {
     ) -> Result<Response<SealVolumeReply>, Status> {
         let again = repeated(request);
         self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.seal_volume(again())).await
+    }
+
+    async fn move_volume(&self, request: Request<MoveVolumeRequest>) -> Result<Response<Job>, Status> {
+        let again = repeated(request);
+        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.move_volume(again())).await
+    }
+
+    async fn list_jobs(&self, request: Request<ListJobsRequest>) -> Result<Response<JobList>, Status> {
+        let again = repeated(request);
+        self.0.ask_round(|master| master.list_jobs(again())).await
+    }
+
+    async fn change_job(&self, request: Request<ChangeJobRequest>) -> Result<Response<Job>, Status> {
+        // If an earlier attempt cancelled the job but its reply was lost, the retry may find no job.
+        let again = repeated(request);
+        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.change_job(again())).await
+    }
+
+    async fn tier_status(
+        &self,
+        request: Request<TierStatusRequest>,
+    ) -> Result<Response<TierStatusReply>, Status> {
+        let again = repeated(request);
+        self.0.ask_round(|master| master.tier_status(again())).await
     }
 }

@@ -21,8 +21,11 @@ pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Res
     let request = v1::LeaseWriteRequest { avoid: avoid.into_iter().map(|volume| volume.0).collect() };
     let lease =
         master.lease_write(Request::new(request)).await.map_err(|status| to_failure(&status))?.into_inner();
-    let volumes = lease.volumes.into_iter().map(TryInto::try_into).collect::<Result<_, ConvertError>>()?;
-    Ok(WriteLease { volumes, token: lease.token, ttl_ms: lease.ttl_ms })
+    let leased = |volumes: Vec<v1::LeasedVolume>| {
+        volumes.into_iter().map(TryInto::try_into).collect::<Result<_, ConvertError>>()
+    };
+    let (volumes, fallback) = (leased(lease.volumes)?, leased(lease.fallback)?);
+    Ok(WriteLease { volumes, fallback, demoting: lease.demoting, token: lease.token, ttl_ms: lease.ttl_ms })
 }
 
 pub(crate) async fn volume_map(

@@ -12,6 +12,7 @@ pub(crate) mod people;
 pub(crate) mod permissions;
 pub(crate) mod shares;
 pub(crate) mod tenants;
+pub(crate) mod tiers;
 pub(crate) mod uploads;
 pub(crate) mod usage;
 pub(crate) mod volume;

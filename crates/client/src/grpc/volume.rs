@@ -7,6 +7,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
 use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, RPC_CARRIED_BYTES_MAX};
 use hay_common::model::{Codec, LeasedVolume};
+use hay_common::tiers::Tier;
 use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
 use hay_proto::rpc::{BoxStream, DynVolume, alone, in_process, to_failure};
 use hay_proto::v1::{self, append_part::Part};
@@ -121,19 +122,25 @@ fn parts(
     std::iter::once(head).chain(rest).map(|part| v1::AppendPart { part: Some(part) })
 }
 
-fn item(range: NeedleRange) -> v1::ReadItem {
+fn item(range: NeedleRange, weight: u32) -> v1::ReadItem {
     v1::ReadItem {
         volume: range.volume.0,
         key: range.key.to_wire(),
         cookie: range.cookie.0,
         offset: range.offset,
         length: range.length,
-        checksum: false,
+        // A missing weight means 1, which keeps the usual request short.
+        weight: (weight != 1).then_some(weight),
+        ..Default::default()
     }
 }
 
-pub(crate) async fn read_batch(server: &DynVolume, range: NeedleRange) -> Result<Bytes, Failure> {
-    let mut request = Request::new(v1::ReadBatchRequest { items: vec![item(range)] });
+pub(crate) async fn read_batch(
+    server: &DynVolume,
+    range: NeedleRange,
+    weight: u32,
+) -> Result<Bytes, Failure> {
+    let mut request = Request::new(v1::ReadBatchRequest { items: vec![item(range, weight)] });
     if range.length as usize > RPC_CARRIED_BYTES_MAX {
         alone(&mut request);
     }
@@ -146,8 +153,22 @@ pub(crate) async fn read_batch(server: &DynVolume, range: NeedleRange) -> Result
     }
 }
 
-pub(crate) async fn read_stream(server: &DynVolume, range: NeedleRange) -> Result<Parts, Failure> {
-    let reply = server.read(Request::new(item(range))).await.map_err(|status| to_failure(&status))?;
+/// Returns the tier from which the server would read the needle. An older server reads one byte instead, and
+/// names no tier.
+pub(crate) async fn locate(server: &DynVolume, range: NeedleRange) -> Result<Option<Tier>, Failure> {
+    let item = v1::ReadItem { locate: true, ..item(NeedleRange { offset: 0, length: 1, ..range }, 0) };
+    let request = Request::new(v1::ReadBatchRequest { items: vec![item] });
+    let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
+    let result = only(reply.into_inner().results, "read_batch")?;
+    result.failure.map_or(Ok(Tier::of_label(&result.tier)), |failure| Err(failure.into()))
+}
+
+pub(crate) async fn read_stream(
+    server: &DynVolume,
+    range: NeedleRange,
+    weight: u32,
+) -> Result<Parts, Failure> {
+    let reply = server.read(Request::new(item(range, weight))).await.map_err(|status| to_failure(&status))?;
     let mut parts = reply.into_inner();
     // The server sends the first part after verifying the needle. Waiting for it lets the caller retry
     // earlier failures on another replica.

@@ -2,13 +2,17 @@
 //!
 //! A background task renews the lease, so the write path makes no master call. Without a master the old lease
 //! stays in use, which is safe because replicas reject stale epochs.
+//!
+//! A lease may list fallback volumes of the next tier. They are chosen only if they rank better than every
+//! main volume of their class.
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
@@ -22,7 +26,7 @@ use tokio::sync::{Notify, watch};
 use super::locations::Locations;
 use super::types::{Writable, WriteLease};
 use crate::grpc::master as grpc;
-use crate::limits::{ADDRESS_AVOIDED, LEASE_AGAIN, LEASE_BELIEVED, LEASE_WAIT};
+use crate::limits::{ADDRESS_AVOIDED, FULL_REPORT_DELAY, LEASE_AGAIN, LEASE_BELIEVED, LEASE_WAIT};
 
 /// Backoff between lease requests while a size class has no usable volume. Retries continue forever.
 const RETRY: RetryPolicy = RetryPolicy {
@@ -42,6 +46,8 @@ pub(crate) struct Leases {
     avoided: ArcSwap<Vec<(VolumeId, Duration)>>,
     /// Deprioritised servers, and until when.
     last: ArcSwap<Vec<(AskedLast, Duration)>>,
+    /// The masters last reported that demotion will free space.
+    is_demoting: AtomicBool,
     /// Wakes the renewal task early.
     wanted: Notify,
     /// Number of lease requests completed, and the failure of the last one if it failed.
@@ -60,6 +66,8 @@ pub(super) enum AskedLast {
 }
 
 const RANK_FULL: u8 = 3;
+/// The rank of an empty list of volumes.
+const RANK_NO_VOLUME: u8 = u8::MAX;
 
 impl AskedLast {
     /// The penalty for `volume`, or 0 if it has no replica on this server. Lower ranks are preferred.
@@ -82,28 +90,41 @@ impl AskedLast {
     }
 }
 
+/// Leased volumes by size class.
 #[derive(Default)]
-struct Current {
+struct Volumes {
     small: Vec<Writable>,
     large: Vec<Writable>,
-    /// Monotonic time at which the lease was received.
-    since: Duration,
 }
 
-impl Current {
+impl Volumes {
+    fn new(volumes: Vec<LeasedVolume>, token: &Bytes) -> Self {
+        let writable = |volume| Writable { volume: Arc::new(volume), token: token.clone() };
+        let writables = volumes.into_iter().map(writable);
+        let (small, large) = writables.partition(|w: &Writable| w.volume.class == SizeClass::Small);
+        Self { small, large }
+    }
+
     fn of(&self, class: SizeClass) -> &[Writable] {
         match class {
             SizeClass::Small => &self.small,
             SizeClass::Large => &self.large,
         }
     }
+}
 
+#[derive(Default)]
+struct Current {
+    main: Volumes,
+    fallback: Volumes,
+    /// Monotonic time at which the lease was received.
+    since: Duration,
+}
+
+impl Current {
     fn of_lease(lease: WriteLease, since: Duration) -> Self {
-        let WriteLease { volumes, token, .. } = lease;
-        let writable = |volume| Writable { volume: Arc::new(volume), token: token.clone() };
-        let writables = volumes.into_iter().map(writable);
-        let (small, large) = writables.partition(|w: &Writable| w.volume.class == SizeClass::Small);
-        Self { small, large, since }
+        let WriteLease { volumes, fallback, token, .. } = lease;
+        Self { main: Volumes::new(volumes, &token), fallback: Volumes::new(fallback, &token), since }
     }
 }
 
@@ -120,6 +141,7 @@ impl Leases {
             turn: AtomicUsize::default(),
             avoided: ArcSwap::default(),
             last: ArcSwap::default(),
+            is_demoting: AtomicBool::new(false),
             wanted: Notify::new(),
             answers: watch::Sender::new((0, None)),
         }
@@ -155,8 +177,19 @@ impl Leases {
 
     fn pick(&self, class: SizeClass) -> Option<Writable> {
         let current = self.current.load();
-        let usable = self.usable(&current, class);
-        let volumes = self.those_first(&usable);
+        let main = self.usable(&current.main, class);
+        let (main_rank, best_main) = self.those_first(&main);
+        if main_rank > 0 {
+            let fallback = self.usable(&current.fallback, class);
+            let (fallback_rank, best_fallback) = self.those_first(&fallback);
+            if fallback_rank < main_rank {
+                return self.pick_among(&best_fallback, class);
+            }
+        }
+        self.pick_among(&best_main, class)
+    }
+
+    fn pick_among(&self, volumes: &[Writable], class: SizeClass) -> Option<Writable> {
         let place = match class {
             // Small appends share a sync only within one volume. Using two at a time would halve the batches
             // and double the syncs. The masters spread load by starting each lease with a different volume.
@@ -167,33 +200,33 @@ impl Leases {
     }
 
     /// The volumes of `class` that are not being skipped.
-    fn usable<'a>(&self, current: &'a Current, class: SizeClass) -> Cow<'a, [Writable]> {
+    fn usable<'a>(&self, volumes: &'a Volumes, class: SizeClass) -> Cow<'a, [Writable]> {
         let avoided = self.avoided.load();
         if avoided.is_empty() {
-            return Cow::Borrowed(current.of(class));
+            return Cow::Borrowed(volumes.of(class));
         }
         let now = self.clock.monotonic();
         let is_avoided =
             |w: &&Writable| avoided.iter().any(|(id, until)| *id == w.volume.volume && now < *until);
-        Cow::Owned(current.of(class).iter().filter(|w| !is_avoided(w)).cloned().collect())
+        Cow::Owned(volumes.of(class).iter().filter(|w| !is_avoided(w)).cloned().collect())
     }
 
-    /// Whether both size classes have a usable volume.
-    fn is_whole(&self) -> bool {
-        let current = self.current.load();
-        [SizeClass::Small, SizeClass::Large].iter().all(|class| !self.usable(&current, *class).is_empty())
+    /// Whether both size classes have a usable volume in one of `lists`.
+    fn covers_both_classes(&self, lists: &[&Volumes]) -> bool {
+        let is_covered = |class| lists.iter().any(|volumes| !self.usable(volumes, class).is_empty());
+        is_covered(SizeClass::Small) && is_covered(SizeClass::Large)
     }
 
-    /// The volumes with the best (lowest) rank.
-    fn those_first<'a>(&self, volumes: &'a [Writable]) -> Cow<'a, [Writable]> {
+    /// Returns the best (lowest) rank and the volumes that have it.
+    fn those_first<'a>(&self, volumes: &'a [Writable]) -> (u8, Cow<'a, [Writable]>) {
         let last = self.last.load();
-        if last.is_empty() {
-            return Cow::Borrowed(volumes);
+        if last.is_empty() && !volumes.is_empty() {
+            return (0, Cow::Borrowed(volumes));
         }
         let now = self.clock.monotonic();
-        let best = volumes.iter().map(|w| rank(&last, &w.volume, now)).min();
-        let first = volumes.iter().filter(|w| Some(rank(&last, &w.volume, now)) == best);
-        Cow::Owned(first.cloned().collect())
+        let best = volumes.iter().map(|w| rank(&last, &w.volume, now)).min().unwrap_or(RANK_NO_VOLUME);
+        let first = volumes.iter().filter(|w| rank(&last, &w.volume, now) == best);
+        (best, Cow::Owned(first.cloned().collect()))
     }
 
     /// Deprioritises a server for `ADDRESS_AVOIDED`.
@@ -240,7 +273,12 @@ impl Leases {
             silent.filter(|address| other.volume.replicas.contains(address)).count()
         };
         let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
-        let volumes = self.usable(&current, class);
+        let mut volumes = self.usable(&current.main, class);
+        // A slow append is no reason to leave its tier, so only one that already has may use the fallback.
+        let is_asked = |other: &Writable| asked.iter().any(|w| w.volume.volume == other.volume.volume);
+        if current.fallback.of(class).iter().any(is_asked) {
+            volumes.to_mut().extend_from_slice(&self.usable(&current.fallback, class));
+        }
         // The random start spreads writers over equally ranked volumes, so that some of them find a working
         // one.
         let from = draw as usize % volumes.len().max(1);
@@ -277,7 +315,34 @@ impl Leases {
     /// because they may recover before space is freed.
     fn has_room(&self, class: SizeClass) -> bool {
         let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
-        current.of(class).iter().any(|w| rank(&last, &w.volume, now) < RANK_FULL)
+        let mut volumes = current.main.of(class).iter().chain(current.fallback.of(class));
+        volumes.any(|w| rank(&last, &w.volume, now) < RANK_FULL)
+    }
+
+    pub(crate) fn is_demoting(&self) -> bool {
+        self.is_demoting.load(Ordering::Relaxed)
+    }
+
+    /// Requests a new lease without waiting for it.
+    pub(crate) fn request(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Clears the full marks of the servers that `lease` prefers, because demotion frees space long before a
+    /// mark expires. Returns whether a mark was kept because the masters may not have known of it at the time
+    /// `requested`.
+    fn clear_full_marks(&self, lease: &WriteLease, requested: Duration) -> bool {
+        if lease.fallback.is_empty() && !lease.demoting {
+            return false;
+        }
+        let is_preferred =
+            |what: &AskedLast| lease.volumes.iter().any(|volume| what.rank(volume) == RANK_FULL);
+        let is_reported = |until: Duration| until + FULL_REPORT_DELAY <= requested + ADDRESS_AVOIDED;
+        self.last.rcu(|last| {
+            let kept = last.iter().filter(|(what, until)| !(is_preferred(what) && is_reported(*until)));
+            kept.cloned().collect::<Vec<_>>()
+        });
+        self.last.load().iter().any(|(what, _)| is_preferred(what))
     }
 
     /// Skips `volume` for `VOLUME_AVOIDED` and requests a new lease.
@@ -307,7 +372,8 @@ impl Leases {
 
     /// Fails with the reason unless both size classes have a usable volume.
     pub(crate) fn ready(&self) -> Result<(), String> {
-        if self.is_whole() {
+        let current = self.current.load();
+        if self.covers_both_classes(&[&current.main, &current.fallback]) {
             return Ok(());
         }
         let last = self.answers.borrow().1.as_ref().map(|failure| failure.message.clone());
@@ -320,9 +386,9 @@ impl Leases {
         let mut attempt = 0;
         loop {
             let pause = match self.renew(&master, &locations).await {
-                Some(half_life) => {
+                Some(pause) => {
                     attempt = 0;
-                    half_life
+                    pause
                 }
                 None => {
                     attempt += 1;
@@ -339,19 +405,30 @@ impl Leases {
         }
     }
 
-    /// Requests a lease. Returns half of its lifetime, or `None` if the request must be retried soon.
+    /// Requests a lease. Returns the time until its renewal, or `None` if the request must be retried soon.
     async fn renew(&self, master: &DynMaster, locations: &Locations) -> Option<Duration> {
         let avoided = self.avoided();
+        let requested = self.clock.monotonic();
         let answer = grpc::lease_write(master, avoided).await;
-        let (failure, half_life) = match answer {
+        let (failure, pause) = match answer {
             Ok(lease) => {
-                let half_life = Duration::from_millis(lease.ttl_ms / 2);
-                lease.volumes.iter().for_each(|volume| locations.learn_leased(volume));
-                self.current.store(Arc::new(Current::of_lease(lease, self.clock.monotonic())));
+                let mut pause = Duration::from_millis(lease.ttl_ms / 2);
+                if self.clear_full_marks(&lease, requested) {
+                    pause = pause.min(FULL_REPORT_DELAY);
+                }
+                lease.volumes.iter().chain(&lease.fallback).for_each(|volume| locations.learn_leased(volume));
+                self.is_demoting.store(lease.demoting, Ordering::Relaxed);
+                let current = Arc::new(Current::of_lease(lease, self.clock.monotonic()));
+                self.current.store(current.clone());
                 // Volumes that failed during the call are still skipped, so the new lease may not be usable.
-                (None, self.is_whole().then_some(half_life))
+                // The fallback does not count, so that writes return to the main tier soon.
+                (None, self.covers_both_classes(&[&current.main]).then_some(pause))
             }
             Err(failure) => {
+                // While demotion can free space, the masters answer `unavailable` instead.
+                if failure.code == ErrorCode::StorageFull {
+                    self.is_demoting.store(false, Ordering::Relaxed);
+                }
                 tracing::warn!(code = failure.code.as_str(), message = failure.message, "no new write lease");
                 (Some(failure), None)
             }
@@ -360,7 +437,7 @@ impl Leases {
             *count += 1;
             *last = failure;
         });
-        half_life
+        pause
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod lease;
 mod locations;
+mod tiers;
 pub mod types;
 
 use std::sync::Arc;
@@ -87,6 +88,16 @@ impl MasterClient {
     /// Returns false if every leased volume of `class` has a replica on a full server.
     pub async fn may_have_room(&self, class: SizeClass) -> bool {
         self.0.leases.may_have_room(class).await
+    }
+
+    /// Whether the masters last reported that demotion will free space.
+    pub(crate) fn is_demoting(&self) -> bool {
+        self.0.leases.is_demoting()
+    }
+
+    /// Requests a new write lease without waiting for it.
+    pub(crate) fn request_lease(&self) {
+        self.0.leases.request();
     }
 
     /// Starts restoring a sealed volume's replica count. With `dry_run`, only returns the plan.

@@ -22,7 +22,11 @@ pub struct Writable {
 pub struct WriteLease {
     /// Volumes of both size classes.
     pub volumes: Vec<LeasedVolume>,
-    /// Signed token that covers the volumes and their epochs.
+    /// Volumes of the next tier, for when those in `volumes` are full or failing.
+    pub fallback: Vec<LeasedVolume>,
+    /// Demotion will free space, so a write to full disks should wait.
+    pub demoting: bool,
+    /// Signed token that covers all the volumes and their epochs.
     pub token: Bytes,
     /// Time until the lease should be replaced.
     pub ttl_ms: u64,

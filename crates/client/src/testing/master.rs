@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -21,6 +21,9 @@ use tonic::{Request, Response, Status, Streaming};
 /// A fake master. `volumes` maps each id to its comma-separated addresses. Even ids are for small contents.
 pub(crate) struct FakeMaster {
     pub volumes: Mutex<BTreeMap<u32, String>>,
+    /// The volumes that a lease lists as its fallback.
+    pub fallback: Mutex<BTreeSet<u32>>,
+    pub demoting: AtomicBool,
     pub ttl_ms: AtomicU64,
     pub leases: AtomicUsize,
     pub fetches: AtomicUsize,
@@ -45,6 +48,8 @@ impl FakeMaster {
     pub(crate) fn new(volumes: impl IntoIterator<Item = u32>) -> Arc<Self> {
         Arc::new(Self {
             volumes: Mutex::new(volumes.into_iter().map(|id| (id, "here:1".to_owned())).collect()),
+            fallback: Mutex::default(),
+            demoting: AtomicBool::new(false),
             ttl_ms: AtomicU64::new(60_000),
             leases: AtomicUsize::new(0),
             fetches: AtomicUsize::new(0),
@@ -168,8 +173,11 @@ impl Master for FakeMaster {
             class: class(*id).into(),
             replicas: address.split(',').map(str::to_owned).collect(),
         });
+        let (fallback, volumes) = leased.partition(|leased| self.fallback.lock().contains(&leased.volume));
         let reply = WriteLease {
-            volumes: leased.collect(),
+            volumes,
+            fallback,
+            demoting: self.demoting.load(Ordering::SeqCst),
             token: "lease".into(),
             ttl_ms: self.ttl_ms.load(Ordering::SeqCst),
         };
@@ -266,6 +274,34 @@ impl Master for FakeMaster {
         &self,
         _: Request<hay_proto::v1::SealVolumeRequest>,
     ) -> Result<Response<hay_proto::v1::SealVolumeReply>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn move_volume(
+        &self,
+        _: Request<hay_proto::v1::MoveVolumeRequest>,
+    ) -> Result<Response<hay_proto::v1::Job>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn list_jobs(
+        &self,
+        _: Request<hay_proto::v1::ListJobsRequest>,
+    ) -> Result<Response<hay_proto::v1::JobList>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn change_job(
+        &self,
+        _: Request<hay_proto::v1::ChangeJobRequest>,
+    ) -> Result<Response<hay_proto::v1::Job>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn tier_status(
+        &self,
+        _: Request<hay_proto::v1::TierStatusRequest>,
+    ) -> Result<Response<hay_proto::v1::TierStatusReply>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }
 }

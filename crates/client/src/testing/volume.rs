@@ -42,6 +42,10 @@ pub(crate) struct FakeVolume {
     pub delete_failure: Mutex<Option<ErrorCode>>,
     /// Number of bytes missing from the end of each read.
     pub short_by: AtomicUsize,
+    /// The weight that each read carried.
+    pub weights: Mutex<Vec<Option<u32>>>,
+    /// The answer to `locate`. If empty, the server ignores that field like an older release.
+    pub tier: Mutex<&'static str>,
 }
 
 impl FakeVolume {
@@ -68,6 +72,7 @@ impl FakeVolume {
     }
 
     fn find(&self, item: &ReadItem) -> Result<Bytes, Failure> {
+        self.weights.lock().push(item.weight);
         if let Some(code) = *self.read_failure.lock() {
             return Err(Failure::new(code, "as told"));
         }
@@ -133,7 +138,11 @@ impl Volume for FakeVolume {
         if long {
             return Err(to_status(Failure::new(ErrorCode::TooLarge, "ask by Read")));
         }
+        let tier = *self.tier.lock();
         let results = request.get_ref().items.iter().map(|item| match self.find(item) {
+            Ok(_) if item.locate && !tier.is_empty() => {
+                ReadResult { tier: tier.into(), ..ReadResult::default() }
+            }
             Ok(data) => ReadResult { data, ..ReadResult::default() },
             Err(failure) => ReadResult { failure: Some(failure.into()), ..ReadResult::default() },
         });

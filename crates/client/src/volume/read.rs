@@ -10,6 +10,7 @@ use futures::{FutureExt, StreamExt};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
+use hay_common::tiers::Tier;
 
 use super::{Data, NeedleRange, Parts, VolumeClient, silent};
 use crate::grpc;
@@ -76,7 +77,30 @@ impl VolumeClient {
     }
 
     async fn read_batch(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
-        grpc::volume::read_batch(&self.peers.volume(address)?, range).await
+        grpc::volume::read_batch(&self.peers.volume(address)?, range, self.weight).await
+    }
+
+    /// Returns the tier that a read of the needle would touch now, without reading it or adding to its heat.
+    /// Asks the replicas in the order of a read. Returns `None` if the server predates tiers.
+    ///
+    /// # Errors
+    /// As [`VolumeClient::read_whole`].
+    pub async fn tier_of(
+        &self,
+        places: impl Into<Places>,
+        range: NeedleRange,
+    ) -> Result<Option<Tier>, Failure> {
+        let places = places.into();
+        let mut order = self.peers.order(&places, range.key).into_iter();
+        let mut failure = None;
+        while let Some(address) = order.next() {
+            let call = async { grpc::volume::locate(&self.peers.volume(address)?, range).await };
+            match self.patiently(address, order.len() == 0, call).await {
+                Ok(tier) => return Ok(tier),
+                Err(next) => failure = Some(weightier(failure, next)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| no_replica(range.volume)))
     }
 
     /// Tries the `others` after the first replica has failed or is slow. A failed call is replaced, and a
@@ -202,8 +226,10 @@ impl Reading {
             Some(open) => open,
             None => {
                 let address = self.order.pop_front().ok_or_else(|| no_replica(range.volume))?;
-                let call =
-                    async { grpc::volume::read_stream(&self.client.peers.volume(&address)?, range).await };
+                let call = async {
+                    grpc::volume::read_stream(&self.client.peers.volume(&address)?, range, self.client.weight)
+                        .await
+                };
                 let parts = self.client.patiently(&address, self.order.is_empty(), call).await?;
                 (address, parts)
             }
@@ -233,6 +259,10 @@ fn weightier(before: Option<Failure>, next: Failure) -> Failure {
         _ => 2,
     };
     match before {
+        // A slow bucket makes the first replica time out. The last one has time to report the cause.
+        Some(Failure { code: ErrorCode::DeadlineExceeded, .. }) if next.code == ErrorCode::Unavailable => {
+            next
+        }
         Some(before) if weight(&before) >= weight(&next) => before,
         Some(_) | None => next,
     }

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt};
+use hay_common::tiers::Tier;
 use hay_proto::rpc::{RequestContext, RequestId};
 
 use super::*;
@@ -293,4 +294,44 @@ async fn a_server_is_asked_for_work_or_how_it_goes() {
     }
     let unknown = world.client.chore("elsewhere:1", VolumeId(7), Chore::Verify, true).await.unwrap_err();
     assert!(unknown.message.contains("elsewhere:1"), "{unknown}");
+}
+
+#[tokio::test]
+async fn reads_carry_their_weight_unless_it_is_one() {
+    let world = world(1);
+    world.hold_everywhere(&content(100));
+    for client in [world.client.clone(), world.client.with_weight(0), world.client.with_weight(4)] {
+        client.read_whole(&world.addresses, range(0, 100)).await.unwrap();
+        drop(client.read_parts(&world.addresses, range(0, 100)).await.unwrap());
+    }
+    assert_eq!(*world.servers[0].weights.lock(), [None, None, Some(0), Some(0), Some(4), Some(4)]);
+}
+
+#[tokio::test]
+async fn the_tier_is_that_of_the_replica_that_a_read_would_use() {
+    let world = world(2);
+    world.hold_everywhere(&content(100));
+    world.whole(0, 100).await.unwrap();
+    let read_from = world.servers.iter().position(|server| !server.weights.lock().is_empty()).unwrap();
+    let (first, second) = (&world.servers[read_from], &world.servers[1 - read_from]);
+    let tier = async || world.client.tier_of(&world.addresses, range(0, 100)).await;
+    assert_eq!(tier().await, Ok(None), "an older server names no tier");
+    *first.tier.lock() = "hot";
+    *second.tier.lock() = "cold";
+    assert_eq!(tier().await, Ok(Some(Tier::Hot)));
+    *first.read_failure.lock() = Some(ErrorCode::Unavailable);
+    assert_eq!(tier().await, Ok(Some(Tier::Cold)));
+    assert_eq!(*second.weights.lock(), [Some(0)]);
+    *second.read_failure.lock() = Some(ErrorCode::NotFound);
+    assert_eq!(tier().await.unwrap_err().code, ErrorCode::Unavailable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unavailable_replica_outweighs_one_that_timed_out() {
+    let world = world(2);
+    let first = (KEY.0 % 2) as usize;
+    world.servers[first].hangs.store(true, Ordering::SeqCst);
+    *world.servers[1 - first].read_failure.lock() = Some(ErrorCode::Unavailable);
+    let failure = world.client.read_parts(&world.addresses, range(0, 100)).await.err().unwrap();
+    assert_eq!(failure.code, ErrorCode::Unavailable);
 }

@@ -1,3 +1,5 @@
+mod tiers;
+
 use std::sync::atomic::Ordering;
 
 use hay_common::clock::ManualClock;

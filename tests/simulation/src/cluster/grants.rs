@@ -7,10 +7,11 @@ use hay_master::MasterCore;
 use hay_proto::rpc::BoxStream;
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
-    AdoptVolumesReply, AdoptVolumesRequest, ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply,
-    ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, ForgetServerReply, ForgetServerRequest,
-    HeartbeatCommand, HeartbeatReport, LeaseWriteRequest, RepairVolumeReply, RepairVolumeRequest,
-    SealVolumeReply, SealVolumeRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
+    AdoptVolumesReply, AdoptVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest,
+    ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, ForgetServerReply,
+    ForgetServerRequest, HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest,
+    MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest, SealVolumeReply, SealVolumeRequest,
+    TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -26,7 +27,7 @@ pub struct Watched {
 impl Watched {
     fn note(&self, lease: &WriteLease) {
         let mut grants = self.world.history.grants.lock();
-        for leased in &lease.volumes {
+        for leased in lease.volumes.iter().chain(&lease.fallback) {
             let of = (VolumeId(leased.volume), Epoch(leased.epoch));
             let first = grants.entry(of).or_insert_with(|| {
                 let (name, servers) = (&self.name, &leased.replicas);
@@ -126,5 +127,24 @@ impl Master for Watched {
         request: Request<SealVolumeRequest>,
     ) -> Result<Response<SealVolumeReply>, Status> {
         Master::seal_volume(self.inner.as_ref(), request).await
+    }
+
+    async fn move_volume(&self, request: Request<MoveVolumeRequest>) -> Result<Response<Job>, Status> {
+        Master::move_volume(self.inner.as_ref(), request).await
+    }
+
+    async fn list_jobs(&self, request: Request<ListJobsRequest>) -> Result<Response<JobList>, Status> {
+        Master::list_jobs(self.inner.as_ref(), request).await
+    }
+
+    async fn change_job(&self, request: Request<ChangeJobRequest>) -> Result<Response<Job>, Status> {
+        Master::change_job(self.inner.as_ref(), request).await
+    }
+
+    async fn tier_status(
+        &self,
+        request: Request<TierStatusRequest>,
+    ) -> Result<Response<TierStatusReply>, Status> {
+        Master::tier_status(self.inner.as_ref(), request).await
     }
 }
