@@ -18,6 +18,7 @@ use crate::callers::Callers;
 use crate::coding::Coding;
 use crate::compose::Turns;
 use crate::config::{GatewayConfig, GatewayDeps};
+use crate::download::weights::Weights;
 use crate::encryption::Secrets;
 use crate::ingest::body::{BodyRules, EndMark, STOPPING_PATIENCE};
 use crate::ingest::cutter::Boundaries;
@@ -73,6 +74,8 @@ pub(crate) struct App {
     /// Each caller's share of the three limits above.
     pub(crate) portions: CallerPortions,
     pub(crate) callers: Callers,
+    /// The weights with which callers' reads count towards heat.
+    pub(crate) weights: Weights,
     /// Resumable uploads whose digests are being verified.
     pub(crate) checks: Checks,
     /// Per-file locks for PATCH.
@@ -123,6 +126,7 @@ impl App {
             watchers,
             portions,
             callers: Callers::default(),
+            weights: Weights::new(&config),
             checks: Checks::default(),
             changing: Turns::default(),
             passwords: Passwords::default(),

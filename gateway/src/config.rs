@@ -71,6 +71,10 @@ pub struct GatewayConfig {
     pub idle_timeout: Duration,
     /// How long shutdown waits for requests in flight.
     pub shutdown_grace: Duration,
+    /// How many times a tenant's reads count towards the heat of a content, by tenant name or ID.
+    pub tenant_weights: Vec<(String, u32)>,
+    /// The weight of tenants that `tenant_weights` does not list.
+    pub default_weight: u32,
 }
 
 impl Default for GatewayConfig {
@@ -94,6 +98,8 @@ impl Default for GatewayConfig {
             header_timeout: HTTP_HEADER_TIMEOUT,
             idle_timeout: HTTP_IDLE_TIMEOUT,
             shutdown_grace: SHUTDOWN_GRACE,
+            tenant_weights: Vec::new(),
+            default_weight: 1,
         }
     }
 }

@@ -209,3 +209,14 @@ pub const SECRETS_KNOWN: Duration = Duration::from_secs(300);
 pub const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of a Vault response. Normal ones have a few hundred bytes.
 pub const VAULT_ANSWER_BYTES_MAX: usize = 16 * KIB;
+
+// ---- tiers ----
+
+/// How long a token's read weight is cached. A renamed tenant gets its new weight after at most this long.
+pub const WEIGHT_CACHED: Duration = Duration::from_secs(60);
+/// How long a read waits for the lookup of its tenant, and how long the default weight applies if that fails.
+pub const WEIGHT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Concurrent calls of one request for the tier of a file.
+pub const FILE_TIER_CALLS_MAX: usize = 16;
+/// Volume IDs listed with the tier of a file.
+pub const FILE_TIER_VOLUMES_MAX: usize = 256;

@@ -7,3 +7,5 @@ pub(crate) mod needle;
 pub(crate) mod plan;
 pub(crate) mod pump;
 pub(crate) mod relay;
+pub(crate) mod tiers;
+pub(crate) mod weights;

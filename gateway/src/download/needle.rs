@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use hay_client::Places;
 use hay_client::filer::Resolve;
 use hay_client::volume::{Data, NeedleRange, Parts};
+use hay_client::{Places, VolumeClient};
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
@@ -44,7 +44,7 @@ pub(crate) struct Source {
     pub(crate) manifest: Option<ManifestId>,
 }
 
-/// Reads a range of a chunk into one buffer. The range must fit one internal message.
+/// Downloads a range of a chunk into one buffer. The range must fit one internal message.
 ///
 /// # Errors
 /// Returns the error of the last attempt.
@@ -54,7 +54,8 @@ pub(crate) async fn read_whole(
     source: &Source,
     wanted: Wanted,
 ) -> Result<Bytes, Failure> {
-    let mut reader = Reader::new(app, caller, source, wanted);
+    let weight = app.read_weight(caller).await;
+    let mut reader = Reader::new(app, caller, source, wanted).with_weight(weight);
     loop {
         match reader.try_whole().await {
             Ok(bytes) => return Ok(bytes),
@@ -69,6 +70,8 @@ pub(crate) struct Reader<'a> {
     caller: &'a Authenticated,
     source: &'a Source,
     wanted: Wanted,
+    /// How many times the read counts towards the heat of the chunk.
+    weight: u32,
     /// Whether the range is larger than one RPC part.
     is_bulk: bool,
     /// Set for a slow client: each part is fetched separately, and no read stream stays open.
@@ -84,6 +87,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Creates a reader that leaves no heat, as suits the gateway's own reads.
     pub(crate) fn new(app: &'a App, caller: &'a Authenticated, source: &'a Source, wanted: Wanted) -> Self {
         Self {
             app,
@@ -91,6 +95,7 @@ impl<'a> Reader<'a> {
             source,
             is_bulk: wanted.end.saturating_sub(wanted.start) as usize > RPC_BULK_PART_BYTES,
             wanted,
+            weight: 0,
             by_parts: false,
             open: None,
             frames: None,
@@ -98,6 +103,15 @@ impl<'a> Reader<'a> {
             attempt: 0,
             failing_since: None,
         }
+    }
+
+    /// Makes the read count `weight` times towards the heat of the chunk.
+    pub(crate) fn with_weight(self, weight: u32) -> Self {
+        Self { weight, ..self }
+    }
+
+    fn volumes(&self) -> VolumeClient {
+        self.app.deps.volumes.with_weight(self.weight)
     }
 
     /// Returns the next piece, or `None` at the end of the range.
@@ -177,12 +191,12 @@ impl<'a> Reader<'a> {
             let part_end = self.wanted.start.saturating_add(RPC_BULK_PART_BYTES as u32);
             let range = self.range(self.wanted.start..part_end.min(self.wanted.end))?;
             let places = self.app.deps.master.locate(range.volume).await?;
-            return read_part(self.app, places, range).await;
+            return read_part(self.volumes(), places, range).await;
         }
         if self.open.is_none() {
             let range = self.range(self.wanted.start..self.wanted.end)?;
             let app = self.app;
-            match read(app, range).await? {
+            match read(app, self.volumes(), range).await? {
                 Data::Whole(bytes) => return self.exact(bytes),
                 Data::Parts(parts) => self.open = Some(parts),
             }
@@ -207,7 +221,7 @@ impl<'a> Reader<'a> {
         }
         let range = self.range(self.wanted.start..self.wanted.end)?;
         let places = self.app.deps.master.locate(range.volume).await?;
-        let bytes = self.app.deps.volumes.read_whole(&places, range).await?;
+        let bytes = self.volumes().read_whole(&places, range).await?;
         self.exact(bytes)
     }
 
@@ -331,17 +345,17 @@ impl<'a> Reader<'a> {
 }
 
 /// Reads a range of up to one RPC part in one call, and streams a larger one. No piece exceeds one part.
-async fn read(app: &App, range: NeedleRange) -> Result<Data, Failure> {
+async fn read(app: &App, volumes: VolumeClient, range: NeedleRange) -> Result<Data, Failure> {
     let places = app.deps.master.locate(range.volume).await?;
     match range.length as usize <= RPC_BULK_PART_BYTES {
-        true => app.deps.volumes.read_whole(&places, range).await.map(Data::Whole),
-        false => app.deps.volumes.read_parts(&places, range).await.map(Data::Parts),
+        true => volumes.read_whole(&places, range).await.map(Data::Whole),
+        false => volumes.read_parts(&places, range).await.map(Data::Parts),
     }
 }
 
 /// Reads up to one RPC part into one buffer, over the bulk connection.
-async fn read_part(app: &App, places: Places, range: NeedleRange) -> Result<Bytes, Failure> {
-    let parts: Vec<Bytes> = app.deps.volumes.read_parts(places, range).await?.try_collect().await?;
+async fn read_part(volumes: VolumeClient, places: Places, range: NeedleRange) -> Result<Bytes, Failure> {
+    let parts: Vec<Bytes> = volumes.read_parts(places, range).await?.try_collect().await?;
     Ok(match parts.as_slice() {
         // The usual case, unless the volume server is short of memory.
         [only] => only.clone(),

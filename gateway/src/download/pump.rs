@@ -122,7 +122,8 @@ impl Download {
         sender: &mpsc::Sender<Piece>,
         is_slow: &mut bool,
     ) -> Result<bool, Failure> {
-        let mut reader = Reader::new(&self.app, &self.caller, &self.source, wanted);
+        let weight = self.app.read_weight(&self.caller).await;
+        let mut reader = Reader::new(&self.app, &self.caller, &self.source, wanted).with_weight(weight);
         if *is_slow {
             reader.suspend();
         }

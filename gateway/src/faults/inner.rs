@@ -60,6 +60,12 @@ pub(super) struct World {
     pub(super) readings: Arc<()>,
     /// Length of each unary read.
     pub(super) read_by_call: Vec<u32>,
+    /// The weight that each read carried.
+    pub(super) read_weights: Vec<Option<u32>>,
+    /// The tier of each volume in the map.
+    pub(super) volume_tiers: BTreeMap<u32, &'static str>,
+    /// The tier that the volume server reports for a needle, by cookie.
+    pub(super) needle_tiers: BTreeMap<u32, &'static str>,
     pub(super) calls: Vec<&'static str>,
     /// Session and sequence number of each call that could publish a file.
     pub(super) numbers: Vec<(Bytes, u64)>,
@@ -203,6 +209,7 @@ impl Filer for Inner {
         Ok(Response::new(v1::WhoamiReply {
             principal: id.clone(),
             tenant: id,
+            tenant_name: "acme".into(),
             administrator,
             ..Default::default()
         }))
@@ -368,10 +375,15 @@ impl Volume for Inner {
             return Err(to_status(failure(code)));
         }
         world.read_by_call.extend(request.get_ref().items.iter().map(|item| item.length));
+        world.read_weights.extend(request.get_ref().items.iter().map(|item| item.weight));
         let read = |item: &v1::ReadItem| {
+            if item.locate {
+                let tier = world.needle_tiers.get(&item.cookie).copied().unwrap_or_default();
+                return v1::ReadResult { tier: tier.into(), ..Default::default() };
+            }
             let (from, length) = (item.offset as usize, item.length as usize);
             let data = world.needles.get(&(item.volume, item.cookie)).unwrap().slice(from..from + length);
-            v1::ReadResult { data, codec: 0, failure: None, crc32c: None }
+            v1::ReadResult { data, ..Default::default() }
         };
         let results = request.get_ref().items.iter().map(read).collect();
         Ok(Response::new(v1::ReadBatchReply { results }))
@@ -380,6 +392,7 @@ impl Volume for Inner {
         let mut world = self.0.lock();
         world.calls.push("read");
         let item = request.into_inner();
+        world.read_weights.push(item.weight);
         let range = item.offset as usize..(item.offset + item.length) as usize;
         let data = world.needles.get(&(item.volume, item.cookie)).unwrap().slice(range);
         let parts: Vec<Result<_, Status>> = data
@@ -454,7 +467,8 @@ impl Master for Inner {
         };
         let class = |n: u32| if n.is_multiple_of(2) { SizeClass::Small } else { SizeClass::Large };
         let volumes = (1..).filter(|n| !avoid.contains(n)).take(8).map(|n| volume(n, class(n))).collect();
-        Ok(Response::new(v1::WriteLease { volumes, token: Bytes::from_static(b"lease"), ttl_ms: 60_000 }))
+        let token = Bytes::from_static(b"lease");
+        Ok(Response::new(v1::WriteLease { volumes, token, ttl_ms: 60_000, ..Default::default() }))
     }
     async fn volume_map(&self, request: Request<v1::VolumeMapRequest>) -> Answer<v1::VolumeMapReply> {
         let member = |address: &str| v1::VolumeMember {
@@ -470,6 +484,7 @@ impl Master for Inner {
             class: SizeClass::Small.into(),
             state: VolumeState::Writable.into(),
             members: members.clone(),
+            tier: self.0.lock().volume_tiers.get(&id).copied().unwrap_or("hot").into(),
             ..Default::default()
         };
         let after = request.get_ref().after;
@@ -526,6 +541,19 @@ impl Master for Inner {
         _: Request<v1::SealVolumeRequest>,
     ) -> Result<Response<v1::SealVolumeReply>, Status> {
         Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn move_volume(&self, _: Request<v1::MoveVolumeRequest>) -> Answer<v1::Job> {
+        not_here()
+    }
+    async fn list_jobs(&self, _: Request<v1::ListJobsRequest>) -> Answer<v1::JobList> {
+        not_here()
+    }
+    async fn change_job(&self, _: Request<v1::ChangeJobRequest>) -> Answer<v1::Job> {
+        not_here()
+    }
+    async fn tier_status(&self, _: Request<v1::TierStatusRequest>) -> Answer<v1::TierStatusReply> {
+        not_here()
     }
 }
 

@@ -7,6 +7,7 @@ mod inner;
 mod removed;
 mod staged;
 mod status;
+mod tiers;
 mod uploads;
 mod wire;
 

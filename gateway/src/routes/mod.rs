@@ -31,6 +31,7 @@ mod shares;
 pub(crate) mod status;
 pub(crate) mod table;
 mod tenants;
+mod tiers;
 pub(crate) mod tree;
 mod tus;
 mod uploads;
@@ -93,6 +94,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Cluster", status::calls()),
         ("Cluster", admin::calls()),
         ("Cluster", volumes::calls()),
+        ("Tiers", tiers::calls()),
         ("Cluster", records::calls()),
         ("Cluster", backups::calls()),
         ("Operations", operations::calls()),

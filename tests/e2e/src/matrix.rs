@@ -94,6 +94,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("server", "127.0.0.1:1"),
     ("share_ref", "hays_00"),
     ("volume", "4000000000"),
+    ("moveVolume.to", "warm"),
+    ("job", "4000000000"),
     ("hash", "0000000000000000000000000000000000000000000000000000000000000000"),
     ("listPermissions.path", "tenant:matrix-a/common/file"),
     ("number", "0"),

@@ -96,8 +96,8 @@ impl Reader<'_> {
         let range = self.range(stored)?;
         let places = self.places(range.volume).await?;
         match self.is_bulk && range.length as usize > DOWNLOAD_PIECE_BYTES {
-            true => read_part(self.app, places, range).await,
-            false => self.app.deps.volumes.read_whole(places, range).await,
+            true => read_part(self.volumes(), places, range).await,
+            false => self.volumes().read_whole(places, range).await,
         }
     }
 
