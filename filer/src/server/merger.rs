@@ -1,6 +1,7 @@
 //! Background job that deduplicates the copies that several tenants have uploaded of one content. It compares
 //! their bytes on every replica and keeps one copy. Only the leader runs it, at a throttled rate.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use hay_common::codec::Decoder;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_common::tiers::Tier;
 use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Merge, Op, Reply};
 use hay_namespace::merge::{Duplicates, duplicates};
@@ -188,7 +190,7 @@ async fn join_same(
             placed.push(Placed { copy, volume });
         }
     }
-    placed.sort_by_key(|placed| (std::cmp::Reverse(placed.volume.members.len()), placed.copy.id));
+    placed.sort_by_key(|Placed { copy, volume }| (Reverse((volume.members.len(), speed(volume))), copy.id));
     let mut best = None;
     for (at, candidate) in placed.iter().enumerate() {
         if let Some(content) = whole(replicas, chunk, candidate).await {
@@ -210,10 +212,14 @@ async fn join_same(
 /// Returns true if `winner` is in the same collection as `loser`, with at least as many replicas and an equal
 /// or faster tier.
 fn is_kept_as_well(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
-    let rank = |tier: &str| ["cold", "warm", "hot"].iter().position(|known| *known == tier);
     winner.members.len() >= loser.members.len()
-        && rank(&winner.tier) >= rank(&loser.tier)
+        && speed(winner) >= speed(loser)
         && winner.collection == loser.collection
+}
+
+/// Orders volumes from the slowest tier to the fastest. An unknown tier counts as the slowest.
+fn speed(volume: &VolumeInfo) -> Option<Reverse<Tier>> {
+    Tier::of_label(&volume.tier).map(Reverse)
 }
 
 /// Returns a copy's content if every replica holds it intact.

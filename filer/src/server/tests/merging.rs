@@ -26,6 +26,7 @@ fn token(tenant: usize) -> TokenHash {
 type Needles = BTreeMap<(String, u32), Bytes>;
 
 /// Mock servers. Each volume has replicas on `a{id}` and `b{id}`, except that volume 9 is only on `a9`.
+/// Volume 5 is warm, volume 6 is cold, and the others are hot.
 #[derive(Default)]
 struct Servers {
     needles: Mutex<Needles>,
@@ -65,7 +66,12 @@ impl ReadReplicas for Servers {
             needles: 0,
             garbage_bytes: 0,
             collection: String::new(),
-            tier: "hot".into(),
+            tier: match id.0 {
+                5 => "warm",
+                6 => "cold",
+                _ => "hot",
+            }
+            .into(),
             read_only_reason: None,
         };
         Box::pin(std::future::ready(Ok(info)))
@@ -229,5 +235,19 @@ async fn copies_that_cannot_be_joined_are_not_read_again_in_the_next_pass() {
         reads.push(stage.servers.reads.load(Ordering::Relaxed));
     }
     assert!(reads[0] > 0 && reads[2] == reads[0], "{reads:?}");
+    stage.filer.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn among_copies_with_as_many_replicas_the_hotter_one_wins() {
+    // Each pair is tried in both orders, so that the ids of the copies cannot decide.
+    for (first, second, winner) in [(3, 5, 0), (5, 3, 1), (5, 6, 0), (6, 5, 1)] {
+        let stage = Stage::new(first, second).await;
+        assert_eq!(stage.merged().await, (1, 1), "volumes {first} and {second}");
+        assert_eq!([stage.reads(0).await, stage.reads(1).await], [winner; 2], "volumes {first} and {second}");
+        stage.filer.shutdown().await.unwrap();
+    }
+    let stage = Stage::new(9, 6).await;
+    assert_eq!(stage.merged().await, (0, 0), "the hotter copy has fewer replicas, so both stay");
     stage.filer.shutdown().await.unwrap();
 }
