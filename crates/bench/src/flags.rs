@@ -9,6 +9,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use hay_common::units::{parse_duration, parse_size};
 use hay_server::standalone::{FileEngineFlag, IndexFlag, LayoutFlag};
 
+use crate::tiers::TiersArgs;
+
 /// The operation to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
@@ -32,6 +34,7 @@ Examples:
   hay bench store --dir /mnt/disk/bench             the needle store, without a server
   hay bench sharing                                 the cost of permission checks
   hay bench large --size 4GiB                       large-file throughput
+  hay bench tiers --dir /mnt/disk/bench             hit rate and cost of tiered storage
 
 The benchmark alternates between Haystore and a baseline (the floor) in slices of at most 5 s. A floor
 does the same work without a store, on the same machine and with the same load client:
@@ -115,6 +118,8 @@ pub enum BenchPart {
     Sharing(SharingBenchArgs),
     /// Measure upload and download throughput of large files, over one and several connections
     Large(LargeBenchArgs),
+    /// Measure the share of reads that the hot tier serves, and the cost of tiered storage
+    Tiers(TiersArgs),
 }
 
 /// `hay bench large`.

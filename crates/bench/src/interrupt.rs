@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hay_command::Stop;
 use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Whether the run was interrupted.
 pub struct Interrupt(Arc<AtomicBool>);
@@ -20,6 +21,19 @@ impl Interrupt {
             }
         });
         Self(flag)
+    }
+
+    /// Also treats SIGTERM as an interruption, for a run whose child process would otherwise outlive it.
+    pub fn including_sigterm(self, runtime: &Runtime) -> Self {
+        let flag = self.0.clone();
+        runtime.spawn(async move {
+            if let Ok(mut terminate) = signal(SignalKind::terminate())
+                && terminate.recv().await.is_some()
+            {
+                flag.store(true, Ordering::Relaxed);
+            }
+        });
+        self
     }
 
     /// The flag that an interruption sets.

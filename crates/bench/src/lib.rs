@@ -12,6 +12,7 @@ mod grpc;
 mod http;
 mod interrupt;
 mod large;
+mod limits;
 mod load;
 mod metrics;
 mod pairs;
@@ -24,6 +25,7 @@ mod sharing;
 mod stats;
 mod store;
 mod sync;
+pub mod tiers;
 
 pub use auth::run as run_auth;
 pub use large::run as run_large;

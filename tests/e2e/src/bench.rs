@@ -203,3 +203,49 @@ fn bench_large_moves_files_up_and_down_beside_its_floors() {
     let listed = hay(&["ls", "/"], &env).ok().text();
     assert!(!listed.contains("hay-bench"), "it leaves nothing behind: {listed}");
 }
+
+#[test]
+fn bench_tiers_reports_consistent_figures() {
+    let holder = tempfile::tempdir().unwrap();
+    let dir = holder.path().join("bench");
+    let flags = "--files 300 --warm-up-reads 900 --static-reads 400 --phases 1 --phase-reads 500 --clients 4 \
+                 --migration-time 100ms --json";
+    let mut args = vec!["bench", "tiers", "--dir", dir.to_str().unwrap()];
+    args.extend(flags.split_whitespace());
+    let report = hay_within(Duration::from_secs(300), &args).ok().json();
+    assert!(!dir.exists(), "it leaves nothing behind");
+    println!("{report:#}");
+    let figure = |of: &serde_json::Value, path: &str| of.pointer(path).and_then(|v| v.as_f64()).expect(path);
+
+    // So few files all fit into the smallest hot tier, and the report must say so.
+    assert_eq!(report["comparable"], false);
+    assert!(report["notes"][0].as_str().unwrap().contains("minimum size"));
+    let phases = report["phases"].as_array().unwrap();
+    let plan: Vec<_> = phases.iter().map(|of| (of["name"].as_str().unwrap(), figure(of, "/reads"))).collect();
+    assert_eq!(plan, [("warm-up", 900.0), ("static", 400.0), ("change 1", 500.0)]);
+    for phase in phases {
+        let figure = |path| figure(phase, path);
+        let served = ["/served/hot", "/served/warm", "/served/cold"].map(figure);
+        assert_eq!(served, [figure("/reads"), 0.0, 0.0]);
+        assert_eq!(figure("/hot_share"), 1.0);
+        let shares = [0.0, figure("/lru_share"), figure("/optimum_share"), figure("/hindsight_share"), 1.0];
+        assert!(shares.is_sorted_by(|a, b| a < b), "{phase}");
+        assert!((figure("/ratio") * figure("/optimum_share") - 1.0).abs() < 1e-9, "{phase}");
+        assert!(figure("/p99_us") > 0.0);
+    }
+    assert_eq!(report["tiers"][0]["tier"], "hot");
+    assert!(figure(&report, "/tiers/0/used_bytes") >= 300.0 * 13_500.0);
+
+    assert_eq!(report["migration"]["to"], "warm");
+    for path in ["/volumes", "/moved_bytes", "/at_rest/p99_us", "/while_moving/p99_us", "/p99_ratio"] {
+        assert!(figure(&report["migration"], path) > 0.0, "{path}");
+    }
+
+    let costs = report["costs"].as_array().unwrap();
+    assert_eq!(costs.len(), 10);
+    for cost in costs {
+        let saving = 1.0 - figure(cost, "/monthly") / figure(cost, "/all_ssd_monthly");
+        assert!((figure(cost, "/saving") - saving).abs() < 1e-9, "{cost}");
+        assert_eq!(cost["reaches_target"], saving >= 0.8, "{cost}");
+    }
+}

@@ -1,0 +1,181 @@
+//! Computes the monthly cost of a layout, and its saving against keeping every replica on SSD.
+
+use serde::Serialize;
+
+/// The saving that tiering is meant to reach.
+pub const SAVING_TARGET: f64 = 0.8;
+/// Size of one file's entry in the cold tier's index, which every replica keeps on SSD.
+pub const INDEX_BYTES_PER_FILE: f64 = 80.0;
+const REPLICA_COUNTS: [u32; 2] = [1, 3];
+/// Shares of the data in hot volumes and in promoted copies, for the computed configurations.
+const HOT_SPLITS: [(f64, f64); 2] = [(0.20, 0.0), (0.05, 0.15)];
+
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Prices {
+    pub ssd_per_gb_month: f64,
+    pub hdd_per_gb_month: f64,
+    pub bucket_per_gb_month: f64,
+    pub per_1000_gets: f64,
+}
+
+/// The bytes in each place, for one replica, as shares of the data's size.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Layout {
+    /// Replicated, on SSD.
+    pub hot_volumes: f64,
+    /// Additional copies on SSD, which are not replicated.
+    pub promoted: f64,
+    /// Replicated, on HDD.
+    pub warm: f64,
+    /// Stored once, whatever the replica count.
+    pub bucket: f64,
+}
+
+/// What a run stored and observed.
+#[derive(Debug, Clone, Copy)]
+pub struct Measured {
+    pub files: u32,
+    pub file_bytes: u64,
+    pub layout: Layout,
+    /// Share of the reads after the warm-up that the hot tier served.
+    pub hot_share: f64,
+    /// Bucket requests per read after the warm-up.
+    pub requests_per_read: f64,
+}
+
+/// The cost of one configuration.
+#[derive(Debug, Clone, Serialize)]
+pub struct Cost {
+    pub name: String,
+    pub replicas: u32,
+    pub layout: Layout,
+    /// Storage cost of the benchmark's data.
+    pub monthly: f64,
+    /// The same with all replicas on SSD.
+    pub all_ssd_monthly: f64,
+    pub monthly_per_tb: f64,
+    /// Share of the all-SSD cost that is saved, excluding requests.
+    pub saving: f64,
+    /// Whether `saving` is at least [`SAVING_TARGET`].
+    pub reaches_target: bool,
+    pub requests_per_million_reads: f64,
+    pub request_cost_per_million_reads: f64,
+}
+
+/// Prices the measured layout and the computed configurations, for each replica count.
+pub fn compare(prices: Prices, measured: &Measured) -> Vec<Cost> {
+    let mut configurations =
+        vec![("measured layout".to_owned(), measured.layout, measured.requests_per_read)];
+    for (hot_volumes, promoted) in HOT_SPLITS {
+        let hot = Layout { hot_volumes, promoted, ..Layout::default() };
+        let rest = 1.0 - hot_volumes;
+        let mut name = format!("{:.0}% hot", hot_volumes * 100.0);
+        // Popularity is independent of the volume, so volumes alone serve about their share of the data.
+        let mut miss_share = rest;
+        if promoted > 0.0 {
+            name = format!("{name}, {:.0}% promoted", promoted * 100.0);
+            miss_share = 1.0 - measured.hot_share;
+        }
+        configurations.push((format!("{name}, rest on HDD"), Layout { warm: rest, ..hot }, 0.0));
+        configurations.push((format!("{name}, rest in bucket"), Layout { bucket: rest, ..hot }, miss_share));
+    }
+    let data_gb = f64::from(measured.files) * measured.file_bytes as f64 / 1e9;
+    let mut costs = Vec::new();
+    for replicas in REPLICA_COUNTS {
+        let all_ssd_per_gb = f64::from(replicas) * prices.ssd_per_gb_month;
+        for (name, layout, requests_per_read) in &configurations {
+            let per_gb = per_gb_month(prices, *layout, replicas, measured.file_bytes);
+            let saving = 1.0 - per_gb / all_ssd_per_gb;
+            costs.push(Cost {
+                name: name.clone(),
+                replicas,
+                layout: *layout,
+                monthly: per_gb * data_gb,
+                all_ssd_monthly: all_ssd_per_gb * data_gb,
+                monthly_per_tb: per_gb * 1e3,
+                saving,
+                reaches_target: saving >= SAVING_TARGET,
+                requests_per_million_reads: requests_per_read * 1e6,
+                request_cost_per_million_reads: requests_per_read * 1e3 * prices.per_1000_gets,
+            });
+        }
+    }
+    costs
+}
+
+/// Monthly storage cost of one GB of data.
+fn per_gb_month(prices: Prices, layout: Layout, replicas: u32, file_bytes: u64) -> f64 {
+    let replicas = f64::from(replicas);
+    let index = layout.bucket * INDEX_BYTES_PER_FILE / file_bytes as f64;
+    (replicas * (layout.hot_volumes + index) + layout.promoted) * prices.ssd_per_gb_month
+        + replicas * layout.warm * prices.hdd_per_gb_month
+        + layout.bucket * prices.bucket_per_gb_month
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PRICES: Prices = Prices {
+        ssd_per_gb_month: 0.08,
+        hdd_per_gb_month: 0.015,
+        bucket_per_gb_month: 0.0125,
+        per_1000_gets: 0.0004,
+    };
+
+    /// The costs of 10 GB of data.
+    fn costs(file_bytes: u64) -> Vec<Cost> {
+        let layout = Layout { hot_volumes: 0.05, promoted: 0.15, warm: 0.15, bucket: 0.8 };
+        let files = (10_000_000_000 / file_bytes) as u32;
+        compare(PRICES, &Measured { files, file_bytes, layout, hot_share: 0.75, requests_per_read: 0.2 })
+    }
+
+    fn assert_close(found: f64, expected: f64) {
+        assert!((found - expected).abs() < 1e-9, "{found} is not {expected}");
+    }
+
+    #[test]
+    fn only_volumes_and_the_index_are_replicated() {
+        let costs = costs(8_000);
+        let measured: Vec<_> = costs.iter().filter(|cost| cost.name == "measured layout").collect();
+        // 0.5 GB of hot volumes, 0.08 GB of index, 1.5 GB promoted, 1.5 GB warm, 8 GB in the bucket.
+        assert_close(measured[0].monthly, (0.58 + 1.5) * 0.08 + 1.5 * 0.015 + 8.0 * 0.0125);
+        assert_close(measured[1].monthly, (1.74 + 1.5) * 0.08 + 4.5 * 0.015 + 8.0 * 0.0125);
+        assert_close(measured[1].all_ssd_monthly, 2.4);
+        assert_close(measured[1].monthly_per_tb, measured[1].monthly * 100.0);
+    }
+
+    #[test]
+    fn the_target_needs_replicas_promotion_and_a_bucket() {
+        let costs = costs(1_000_000);
+        let computed = costs.iter().filter(|cost| cost.name != "measured layout");
+        let found: Vec<_> = computed
+            .map(|cost| {
+                (cost.replicas, cost.name.as_str(), (cost.saving * 100.0).round(), cost.reaches_target)
+            })
+            .collect();
+        let expected = [
+            (1, "20% hot, rest on HDD", 65.0, false),
+            (1, "20% hot, rest in bucket", 67.0, false),
+            (1, "5% hot, 15% promoted, rest on HDD", 62.0, false),
+            (1, "5% hot, 15% promoted, rest in bucket", 65.0, false),
+            (3, "20% hot, rest on HDD", 65.0, false),
+            (3, "20% hot, rest in bucket", 76.0, false),
+            (3, "5% hot, 15% promoted, rest on HDD", 72.0, false),
+            (3, "5% hot, 15% promoted, rest in bucket", 85.0, true),
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn the_index_of_tiny_files_costs_the_target() {
+        assert!(costs(1_000).iter().all(|cost| !cost.reaches_target));
+    }
+
+    #[test]
+    fn only_reads_from_the_bucket_cost_requests() {
+        for (cost, expected) in costs(8_000).iter().zip([0.08, 0.0, 0.32, 0.0, 0.1]) {
+            assert_close(cost.request_cost_per_million_reads, expected);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! `hay bench tiers`: replays a Zipf trace through a tiered server that it starts, and reports the share of
+//! reads served hot, the effect of moves on latency, and the cost.
+
+mod admin;
+mod baselines;
+mod cost;
+mod driver;
+mod flags;
+mod migration;
+mod phases;
+mod report;
+mod server;
+mod trace;
+
+use hay_command::{Context, Exit, Output, Stop};
+use hay_common::clock::{Clock, SharedClock};
+use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
+use hay_common::units::show_bytes;
+use tokio::runtime::Runtime;
+
+use crate::interrupt::Interrupt;
+use crate::limits::{SERVER_START_TIMEOUT, TIER_BYTES_MIN};
+use crate::store::ground::{Ground, VOLUMES};
+use admin::Admin;
+use driver::{Driver, POLL_EVERY};
+pub use flags::TiersArgs;
+use report::TiersReport;
+use server::{Endpoint, Server};
+
+/// Size of the hot tier, the warm tier and the simulated caches, as a percentage of the data.
+const HOT_PERCENT: u32 = 20;
+/// Disk space budgeted per file for its metadata, log entries and record header.
+const OVERHEAD_BYTES_PER_FILE: u64 = 2_000;
+
+/// Runs the benchmark and prints the report. The context's server is not contacted.
+pub fn run(args: &TiersArgs, context: &Context) -> Result<Exit, Stop> {
+    run_standalone(args, context.out, &context.clock)
+}
+
+/// Like [`run`], for a caller that has no credentials.
+pub fn run_standalone(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = runtime.map_err(|error| Stop::local(format!("cannot start threads: {error}")))?;
+    let interrupt = Interrupt::listen(&runtime).including_sigterm(&runtime);
+    let ground = Ground::take(&args.dir)?;
+    let outcome = Bench { args, out, clock: clock.as_ref(), runtime, interrupt }.measure(&ground);
+    ground.leave(args.keep, out);
+    let report = outcome?;
+    if out.json() {
+        out.value(&report)?;
+    } else {
+        report.print(out)?;
+    }
+    Ok(Exit::Ok)
+}
+
+struct Bench<'a> {
+    args: &'a TiersArgs,
+    out: Output,
+    clock: &'a dyn Clock,
+    runtime: Runtime,
+    interrupt: Interrupt,
+}
+
+impl Bench<'_> {
+    /// Starts the server, measures it and stops it.
+    fn measure(&self, ground: &Ground) -> Result<TiersReport, Stop> {
+        let Self { args, out, clock, .. } = *self;
+        let tier_bytes = (args.data_bytes() * u64::from(HOT_PERCENT) / 100).max(TIER_BYTES_MIN);
+        self.check_space(ground, tier_bytes)?;
+        let mut server = Server::spawn(&ground.part(VOLUMES), tier_bytes, args)?;
+        let outcome = self.wait_until_ready(&mut server).and_then(|endpoint| {
+            let admin = Admin { runtime: &self.runtime, endpoint: &endpoint };
+            phases::measure(&Driver { args, admin, clock, interrupt: &self.interrupt, out }, tier_bytes)
+        });
+        if outcome.is_err() {
+            // Ctrl-C also stops the server, which can fail a request before the load sees the interrupt.
+            self.interrupt.check()?;
+            server.show_log(out);
+        }
+        outcome
+    }
+
+    fn check_space(&self, ground: &Ground, tier_bytes: u64) -> Result<(), Stop> {
+        let overhead = u64::from(self.args.files) * OVERHEAD_BYTES_PER_FILE;
+        // Promoted copies and volumes that are being moved exist twice.
+        let needed = self.args.data_bytes() + overhead + tier_bytes + FREE_SPACE_RESERVE_BYTES;
+        let free = ground.space()?.free;
+        if free >= needed {
+            return Ok(());
+        }
+        Err(Stop::local(format!(
+            "{} has {} free, but the benchmark needs {}; lower --files or --size",
+            ground.dir().display(),
+            show_bytes(free),
+            show_bytes(needed)
+        )))
+    }
+
+    fn wait_until_ready(&self, server: &mut Server) -> Result<Endpoint, Stop> {
+        let deadline = self.clock.monotonic() + SERVER_START_TIMEOUT;
+        while self.clock.monotonic() < deadline {
+            if let Some(endpoint) = server.endpoint()?
+                && (Admin { runtime: &self.runtime, endpoint: &endpoint }).is_ready()
+            {
+                return Ok(endpoint);
+            }
+            std::thread::sleep(POLL_EVERY);
+            self.interrupt.check()?;
+        }
+        let seconds = SERVER_START_TIMEOUT.as_secs();
+        Err(Stop::local(format!("the benchmark's server was not ready after {seconds} s; see its log above")))
+    }
+}

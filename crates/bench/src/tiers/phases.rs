@@ -1,0 +1,168 @@
+//! The course of a run: loading, the phases of the trace, and the migration.
+
+use hay_command::Stop;
+use hay_common::tiers::{Tier, TierStatus};
+use hay_common::units::show_bytes;
+
+use super::baselines::{Lru, fixed_hits, hindsight_hits};
+use super::cost::{self, Layout, Measured, Prices};
+use super::driver::{Driver, reads_between};
+use super::report::{Loading, Phase, TiersReport, p99_us};
+use super::trace::Popularity;
+use super::{HOT_PERCENT, TiersArgs, migration};
+use crate::stats::per;
+
+/// The migration is measured on the most popular one of this many files, which are certain to be hot.
+const FILES_PER_HOT_FILE: u32 = 200;
+
+/// Runs the benchmark against an empty server whose hot tier holds `hot_max_bytes`.
+pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, Stop> {
+    let args = driver.args;
+    let (loading, status) = load(driver)?;
+    let capacity = args.files as usize * HOT_PERCENT as usize / 100;
+    let mut popularity = Popularity::new(args.files, args.zipf, args.seed);
+    let mut run = Run { driver, capacity, lru: Lru::new(capacity), status };
+    let mut phases = vec![
+        run.phase("warm-up".to_owned(), &mut popularity, args.warm_up_reads)?,
+        run.phase("static".to_owned(), &mut popularity, args.static_reads)?,
+    ];
+    for number in 1..=args.phases {
+        popularity.change(args.change_percent);
+        phases.push(run.phase(format!("change {number}"), &mut popularity, args.phase_reads)?);
+    }
+    let status = run.status;
+
+    let comparable = hot_max_bytes <= args.data_bytes() * u64::from(HOT_PERCENT) / 100;
+    let mut notes = Vec::new();
+    if !comparable {
+        notes.push(format!(
+            "the hot tier has its minimum size of {}, which is more than {HOT_PERCENT}% of the data, so \
+             its share of reads and its cost are not representative; raise --files or --size",
+            show_bytes(hot_max_bytes)
+        ));
+    }
+    for phase in phases.iter().filter(|phase| phase.served.total() != phase.reads) {
+        let (name, counted, sent) = (&phase.name, phase.served.total(), phase.reads);
+        notes.push(format!("{name}: the server counted {counted} reads, but {sent} were sent"));
+    }
+    notes.extend(status.problems.iter().map(|problem| format!("the server reports: {problem}")));
+
+    let hot_files = popularity.top(args.files.div_ceil(FILES_PER_HOT_FILE) as usize);
+    let migration =
+        (!args.migration_time.is_zero()).then(|| migration::measure(driver, hot_files)).transpose()?;
+    let prices = Prices {
+        ssd_per_gb_month: args.ssd_price,
+        hdd_per_gb_month: args.hdd_price,
+        bucket_per_gb_month: args.bucket_price,
+        per_1000_gets: args.get_price,
+    };
+    Ok(TiersReport {
+        files: args.files,
+        file_bytes: args.size,
+        data_bytes: args.data_bytes(),
+        hot_max_bytes,
+        comparable,
+        promoted_percent: args.promoted_percent,
+        promote_window_s: args.promote_window.as_secs_f64(),
+        server_flags: args.server_flags.clone(),
+        zipf: args.zipf,
+        change_percent: args.change_percent,
+        clients: args.clients.get(),
+        seed: args.seed,
+        loading,
+        costs: cost::compare(prices, &measured(args, &phases, &status)),
+        prices,
+        phases,
+        tiers: status.tiers,
+        migration,
+        notes,
+    })
+}
+
+/// Stores the files and waits for demotion.
+fn load(driver: &Driver<'_>) -> Result<(Loading, TierStatus), Stop> {
+    let started = driver.clock.monotonic();
+    driver.store()?;
+    let written = driver.clock.monotonic();
+    let status = driver.wait_for_moves()?;
+    let loading = Loading {
+        write_seconds: (written - started).as_secs_f64(),
+        settle_seconds: (driver.clock.monotonic() - written).as_secs_f64(),
+        moved_bytes: status.moved_bytes,
+        bucket_requests: status.bucket_requests,
+    };
+    Ok((loading, status))
+}
+
+/// The state that one phase passes to the next.
+struct Run<'a> {
+    driver: &'a Driver<'a>,
+    /// Number of files in the simulated caches.
+    capacity: usize,
+    lru: Lru,
+    /// The status that includes all reads so far.
+    status: TierStatus,
+}
+
+impl Run<'_> {
+    fn phase(&mut self, name: String, popularity: &mut Popularity, reads: u32) -> Result<Phase, Stop> {
+        let driver = self.driver;
+        let trace = popularity.draw(reads);
+        let share = |hits: usize| hits as f64 / f64::from(reads);
+        let lru_share = share(self.lru.hits(&trace));
+        let optimum_share = share(fixed_hits(popularity.top(self.capacity), &trace));
+        let hindsight_share = share(hindsight_hits(self.capacity, &trace));
+
+        let promotions = driver.admin.promotions()?;
+        let slice = driver.replay(&name, &trace)?;
+        let after = driver.wait_for_reads(&self.status, slice.ops)?;
+        let before = std::mem::replace(&mut self.status, after);
+        let served = reads_between(&before, &self.status);
+        let hot_share = served.hot_share(slice.ops);
+        driver.out.note(format_args!(
+            "{name}: {:.1}% hot; LRU {:.1}%, optimum {:.1}%",
+            hot_share * 100.0,
+            lru_share * 100.0,
+            optimum_share * 100.0
+        ));
+        Ok(Phase {
+            name,
+            reads: slice.ops,
+            reads_per_s: slice.rate(),
+            p99_us: p99_us(&slice),
+            served,
+            hot_share,
+            lru_share,
+            optimum_share,
+            hindsight_share,
+            ratio: per(hot_share, optimum_share),
+            bucket_requests: self.status.bucket_requests.saturating_sub(before.bucket_requests),
+            moved_bytes: self.status.moved_bytes.saturating_sub(before.moved_bytes),
+            promoted_bytes: driver.admin.promotions()?.saturating_sub(promotions) * driver.args.size,
+        })
+    }
+}
+
+/// Summarises the final layout and the phases after the warm-up.
+fn measured(args: &TiersArgs, phases: &[Phase], status: &TierStatus) -> Measured {
+    let share = |bytes: u64| bytes as f64 / args.data_bytes() as f64;
+    let mut layout = Layout::default();
+    for usage in &status.tiers {
+        let volumes = share(usage.used_bytes.saturating_sub(usage.promoted_bytes));
+        layout.promoted += share(usage.promoted_bytes);
+        match usage.tier {
+            Tier::Hot => layout.hot_volumes += volumes,
+            Tier::Warm => layout.warm += volumes,
+            Tier::Cold => layout.bucket += volumes,
+        }
+    }
+    let sum = |figure: fn(&Phase) -> f64| phases.iter().skip(1).map(figure).sum::<f64>();
+    let per_read = |figure| per(sum(figure), sum(|phase| phase.reads as f64)).unwrap_or_default();
+    Measured {
+        files: args.files,
+        file_bytes: args.size,
+        layout,
+        hot_share: per_read(|phase| phase.hot_share * phase.reads as f64),
+        requests_per_read: per_read(|phase| phase.bucket_requests as f64),
+    }
+}

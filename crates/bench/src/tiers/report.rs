@@ -1,0 +1,278 @@
+//! The report of `hay bench tiers`, as JSON or text. Shares are fractions from 0 to 1.
+
+use std::io;
+
+use hay_command::Output;
+use hay_common::tiers::{Tier, TierUsage};
+use hay_common::units::{counted, show_bytes};
+use serde::Serialize;
+
+use super::HOT_PERCENT;
+use super::cost::{Cost, INDEX_BYTES_PER_FILE, Prices, SAVING_TARGET};
+use crate::load::Slice;
+use crate::stats::per;
+
+/// The number of reads that each tier served, by the server's count.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct TierReads {
+    pub hot: u64,
+    pub warm: u64,
+    pub cold: u64,
+}
+
+impl TierReads {
+    pub fn total(self) -> u64 {
+        self.hot + self.warm + self.cold
+    }
+
+    /// The hot share of `sent` reads. A read that the server did not count is taken as a miss.
+    pub fn hot_share(self, sent: u64) -> f64 {
+        per(self.hot as f64, self.total().max(sent) as f64).unwrap_or_default()
+    }
+}
+
+/// Writing the files, and the demotion that follows.
+#[derive(Debug, Serialize)]
+pub struct Loading {
+    pub write_seconds: f64,
+    /// Time from the last write until the moves had ended.
+    pub settle_seconds: f64,
+    pub moved_bytes: u64,
+    pub bucket_requests: u64,
+}
+
+/// One phase of the trace.
+#[derive(Debug, Serialize)]
+pub struct Phase {
+    pub name: String,
+    pub reads: u64,
+    pub reads_per_s: f64,
+    pub p99_us: f64,
+    pub served: TierReads,
+    pub hot_share: f64,
+    pub lru_share: f64,
+    /// Share of the reads that went to the most probable files.
+    pub optimum_share: f64,
+    /// Share of the files that this phase happened to read most. No real cache can reach it.
+    pub hindsight_share: f64,
+    /// `hot_share / optimum_share`.
+    pub ratio: Option<f64>,
+    pub bucket_requests: u64,
+    pub moved_bytes: u64,
+    /// Bytes of the files that were promoted during the phase.
+    pub promoted_bytes: u64,
+}
+
+/// Reads of the most popular files.
+#[derive(Debug, Serialize)]
+pub struct HotReads {
+    pub reads: u64,
+    pub seconds: f64,
+    pub hot_share: f64,
+    pub p99_us: f64,
+}
+
+/// The effect of moves on hot reads.
+#[derive(Debug, Serialize)]
+pub struct Migration {
+    /// Number of files that were read.
+    pub files: usize,
+    /// Number of volumes that moved, one at a time.
+    pub volumes: u32,
+    pub to: Tier,
+    pub moved_bytes: u64,
+    pub at_rest: HotReads,
+    pub while_moving: HotReads,
+    pub p99_ratio: Option<f64>,
+}
+
+/// The complete report.
+#[derive(Debug, Serialize)]
+pub struct TiersReport {
+    pub files: u32,
+    pub file_bytes: u64,
+    pub data_bytes: u64,
+    /// `max_size` of the hot tier, and of the warm tier.
+    pub hot_max_bytes: u64,
+    /// Whether the hot tier has the size of the simulated caches. In a small run it is larger.
+    pub comparable: bool,
+    pub promoted_percent: u32,
+    pub promote_window_s: f64,
+    pub server_flags: Vec<String>,
+    pub zipf: f64,
+    pub change_percent: u32,
+    pub clients: usize,
+    pub seed: u64,
+    pub loading: Loading,
+    /// The warm-up, the static phase, and the phases with changed ranks.
+    pub phases: Vec<Phase>,
+    /// The tiers after the last phase.
+    pub tiers: Vec<TierUsage>,
+    pub migration: Option<Migration>,
+    pub prices: Prices,
+    pub costs: Vec<Cost>,
+    /// Caveats about this run, and the problems that the server reported.
+    pub notes: Vec<String>,
+}
+
+/// The 99th percentile of a slice's latency, in microseconds.
+pub fn p99_us(slice: &Slice) -> f64 {
+    slice.latency.value_at_quantile(0.99) as f64 / 1e3
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.1}%", share * 100.0)
+}
+
+impl TiersReport {
+    /// Prints the report as text.
+    pub fn print(&self, out: Output) -> io::Result<()> {
+        out.line(format_args!(
+            "{} files of {} bytes ({}), Zipf {}, {} clients, seed {}",
+            self.files,
+            self.file_bytes,
+            show_bytes(self.data_bytes),
+            self.zipf,
+            self.clients,
+            self.seed
+        ))?;
+        out.line(format_args!(
+            "hot and warm tiers of {} each; {}% of the hot tier is for promoted copies",
+            show_bytes(self.hot_max_bytes),
+            self.promoted_percent
+        ))?;
+        let Loading { write_seconds, settle_seconds, moved_bytes, bucket_requests } = self.loading;
+        out.line(format_args!(
+            "written in {write_seconds:.0} s, settled {settle_seconds:.0} s later: {} moved, \
+             {bucket_requests} bucket requests",
+            show_bytes(moved_bytes)
+        ))?;
+        self.print_phases(out)?;
+        self.print_tiers(out)?;
+        if let Some(migration) = &self.migration {
+            migration.print(out)?;
+        }
+        self.print_costs(out)?;
+        self.notes.iter().try_for_each(|note| out.line(format_args!("\nNote: {note}")))
+    }
+
+    fn print_phases(&self, out: Output) -> io::Result<()> {
+        out.line(format_args!(
+            "\n{:<10} {:>8} {:>7} {:>7} {:>7} {:>11} {:>11} {:>10} {:>10} {:>7}",
+            "phase",
+            "reads",
+            "hot",
+            "LRU",
+            "optimum",
+            "hot/optimum",
+            "bucket reqs",
+            "moved",
+            "promoted",
+            "p99 ms"
+        ))?;
+        for phase in &self.phases {
+            out.line(format_args!(
+                "{:<10} {:>8} {:>7} {:>7} {:>7} {:>11} {:>11} {:>10} {:>10} {:>7.1}",
+                phase.name,
+                phase.reads,
+                percent(phase.hot_share),
+                percent(phase.lru_share),
+                percent(phase.optimum_share),
+                phase.ratio.map_or_else(|| "-".to_owned(), percent),
+                phase.bucket_requests,
+                show_bytes(phase.moved_bytes),
+                show_bytes(phase.promoted_bytes),
+                phase.p99_us / 1e3
+            ))?;
+        }
+        out.line(format_args!(
+            "LRU and the optimum hold {HOT_PERCENT}% of the files. A change affects {}% of the ranks.",
+            self.change_percent
+        ))
+    }
+
+    fn print_tiers(&self, out: Output) -> io::Result<()> {
+        out.line(format_args!("\n{:<10} {:>8} {:>10} {:>12}", "tier", "volumes", "used", "of the data"))?;
+        for usage in &self.tiers {
+            let promoted = match usage.promoted_bytes {
+                0 => String::new(),
+                bytes => format!("  including {} promoted", show_bytes(bytes)),
+            };
+            out.line(format_args!(
+                "{:<10} {:>8} {:>10} {:>12}{promoted}",
+                usage.tier.name(),
+                usage.volumes,
+                show_bytes(usage.used_bytes),
+                percent(usage.used_bytes as f64 / self.data_bytes as f64)
+            ))?;
+        }
+        Ok(())
+    }
+
+    fn print_costs(&self, out: Output) -> io::Result<()> {
+        let Prices { ssd_per_gb_month, hdd_per_gb_month, bucket_per_gb_month, per_1000_gets } = self.prices;
+        out.line(format_args!(
+            "\nprices per GB-month: SSD {ssd_per_gb_month}, HDD {hdd_per_gb_month}, bucket \
+             {bucket_per_gb_month}; per 1,000 GETs: {per_1000_gets}"
+        ))?;
+        let target = format!("reaches {:.0}%", SAVING_TARGET * 100.0);
+        out.line(format_args!(
+            "{:<36} {:>8} {:>8} {:>8} {:>7} {:>7} {target:>11} {:>13}",
+            "configuration", "replicas", "monthly", "all-SSD", "per TB", "saving", "GETs/1M reads"
+        ))?;
+        for cost in &self.costs {
+            out.line(format_args!(
+                "{:<36} {:>8} {:>8.4} {:>8.4} {:>7.2} {:>7} {:>11} {:>13.4}",
+                cost.name,
+                cost.replicas,
+                cost.monthly,
+                cost.all_ssd_monthly,
+                cost.monthly_per_tb,
+                percent(cost.saving),
+                if cost.reaches_target { "yes" } else { "no" },
+                cost.request_cost_per_million_reads
+            ))?;
+        }
+        out.line(format_args!(
+            "Only the measured layout with 1 replica was run; the other rows are computed.\n\
+             Costs cover the bytes in use, with {INDEX_BYTES_PER_FILE} bytes of index on SSD per cold file \
+             and replica.\n\
+             Savings exclude requests, whose cost is in the last column. It assumes the measured hot share\n\
+             with promotion, and a hot share of {HOT_PERCENT}% without."
+        ))
+    }
+}
+
+impl Migration {
+    fn print(&self, out: Output) -> io::Result<()> {
+        out.line(format_args!(
+            "\nreads of the {} most popular files, at rest and while {} ({}) moved to the {} tier",
+            self.files,
+            counted(u64::from(self.volumes), "volume", "volumes"),
+            show_bytes(self.moved_bytes),
+            self.to
+        ))?;
+        for (name, reads) in [("at rest", &self.at_rest), ("moving", &self.while_moving)] {
+            out.line(format_args!(
+                "{name:<10} {:>8} reads in {:.1} s, {} hot, p99 {:.2} ms",
+                reads.reads,
+                reads.seconds,
+                percent(reads.hot_share),
+                reads.p99_us / 1e3
+            ))?;
+        }
+        self.p99_ratio.map_or(Ok(()), |ratio| out.line(format_args!("moves multiply the p99 by {ratio:.2}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn miscounted_reads_never_raise_the_hot_share() {
+        let served = TierReads { hot: 60, warm: 15, cold: 5 };
+        assert_eq!([80, 100, 60].map(|sent| served.hot_share(sent)), [0.75, 0.6, 0.75]);
+        assert_eq!(TierReads { hot: 0, warm: 0, cold: 0 }.hot_share(0), 0.0);
+    }
+}
