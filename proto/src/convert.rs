@@ -12,8 +12,10 @@ use hay_common::staged::StagedData;
 use crate::v1;
 
 mod encryption;
+mod tiers;
 
 pub use encryption::{chunking, codec, encryption};
+pub use tiers::job_action;
 
 /// An invalid field in an incoming message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +28,9 @@ pub enum ConvertError {
     /// A value that this version does not know, or that is out of range.
     #[error("{field} has the unknown value {value}")]
     Unknown { field: &'static str, value: u64 },
+    /// A name that this version does not know.
+    #[error("{field} has an unknown name; the sender may be newer")]
+    UnknownName { field: &'static str },
     #[error("{field} is not UTF-8")]
     NotUtf8 { field: &'static str },
 }

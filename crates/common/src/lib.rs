@@ -28,4 +28,5 @@ pub mod retry;
 pub mod staged;
 pub mod telemetry;
 pub mod text;
+pub mod tiers;
 pub mod units;

@@ -294,3 +294,10 @@ pub const CUT_BYTES_MIN: usize = MIB;
 
 /// Maximum source files for one composed file. A single command names them all.
 pub const COMPOSED_PARTS_MAX: usize = 256;
+
+// ---- tiers ----
+
+/// Maximum number of reads that one read of a tenant counts as.
+pub const TENANT_WEIGHT_MAX: u32 = 64;
+/// Maximum value of `promote_reads`. The counters of needle heat saturate at about four times this.
+pub const PROMOTE_READS_MAX: u32 = 1_000;

@@ -16,6 +16,7 @@ mod scan;
 mod scrub;
 mod seeds;
 mod state;
+mod stub;
 mod sums;
 mod superblock;
 
@@ -29,6 +30,7 @@ pub use scan::{Flaw, Step, Verified, resync, step, verify};
 pub use scrub::{Scrub, ScrubError};
 pub use seeds::{NameHash, Seeds};
 pub use state::{State, StateError};
+pub use stub::{STUB_CODEC, Stub};
 pub use sums::{BLOCK_BYTES, FRONT_BYTES_MAX, Sums, front_len, record_len};
 pub use superblock::{SUPERBLOCK_BYTES, Superblock, SuperblockError};
 

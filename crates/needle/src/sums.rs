@@ -88,10 +88,14 @@ impl Sums {
 
     /// Appends the stored form of the checksums, for a header with this `checksum`.
     pub fn encode(&self, checksum: u32, out: &mut Vec<u8>) {
-        let last = (self.last_len > 0).then_some(&self.last);
-        for (n, crc) in (0..).zip(self.blocks.iter().chain(last)) {
-            out.extend_from_slice(&stored(checksum, n, *crc).to_le_bytes());
+        for (n, crc) in (0..).zip(self.blocks()) {
+            out.extend_from_slice(&stored(checksum, n, crc).to_le_bytes());
         }
+    }
+
+    /// The CRC32C of each block.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = u32> {
+        self.blocks.iter().copied().chain((self.last_len > 0).then_some(self.last))
     }
 }
 

@@ -70,7 +70,11 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::MasterForgetServer
         | Rpc::MasterAdoptVolumes
         | Rpc::MasterCreateVolumes
-        | Rpc::MasterSealVolume => &[Gateway, Admin],
+        | Rpc::MasterSealVolume
+        | Rpc::MasterMoveVolume
+        | Rpc::MasterListJobs
+        | Rpc::MasterChangeJob
+        | Rpc::MasterTierStatus => &[Gateway, Admin],
 
         // The receiver also checks that the caller has the role of the named group.
         Rpc::RaftAppendEntries
@@ -134,7 +138,11 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::MasterForgetServer
         | Rpc::MasterAdoptVolumes
         | Rpc::MasterCreateVolumes
-        | Rpc::MasterSealVolume => Lifetime::Call,
+        | Rpc::MasterSealVolume
+        | Rpc::MasterMoveVolume
+        | Rpc::MasterListJobs
+        | Rpc::MasterChangeJob
+        | Rpc::MasterTierStatus => Lifetime::Call,
     }
 }
 

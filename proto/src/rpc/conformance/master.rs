@@ -131,6 +131,34 @@ impl Master for Core {
     ) -> Result<Response<crate::v1::SealVolumeReply>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }
+
+    async fn move_volume(
+        &self,
+        _: Request<crate::v1::MoveVolumeRequest>,
+    ) -> Result<Response<crate::v1::Job>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn list_jobs(
+        &self,
+        _: Request<crate::v1::ListJobsRequest>,
+    ) -> Result<Response<crate::v1::JobList>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn change_job(
+        &self,
+        _: Request<crate::v1::ChangeJobRequest>,
+    ) -> Result<Response<crate::v1::Job>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn tier_status(
+        &self,
+        _: Request<crate::v1::TierStatusRequest>,
+    ) -> Result<Response<crate::v1::TierStatusReply>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
 }
 
 stage!(Stage, Core, DynMaster, RemoteMaster, serve_master, crate::v1::master_server::MasterServer<_>);

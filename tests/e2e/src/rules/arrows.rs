@@ -12,6 +12,7 @@ use super::{none, root};
 const ARROWS: &[(&str, &str)] = &[
     ("common", ""),
     ("blocking", "common"),
+    ("bucket", "common"),
     ("kv", ""),
     ("permissions", ""),
     ("needle", "common"),
@@ -20,19 +21,20 @@ const ARROWS: &[(&str, &str)] = &[
     ("consensus", "common blocking proto"),
     ("client", "common proto"),
     ("master", "common proto consensus"),
-    ("volume-server", "common blocking kv needle proto client"),
+    ("volume-server", "common blocking bucket kv needle proto client"),
     ("filer", "common blocking kv permissions namespace proto client consensus"),
     ("gateway", "common proto client"),
     ("http-client", "common"),
     ("command", "common http-client"),
-    ("server", "common proto client consensus master volume-server filer gateway"),
+    ("server", "common bucket proto client consensus master volume-server filer gateway"),
     ("simulated-disk", "common"),
+    ("bucket-mock", "common"),
     ("real-postgres", ""),
     ("features", ""),
 ];
 const MAY_ALL: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
 /// Any crate may use these, but only as dev-dependencies.
-const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-features"];
+const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock", "hay-features"];
 const SERVICES: &[&str] = &["hay-master", "hay-volume-server", "hay-filer", "hay-gateway"];
 
 fn cargo(arguments: &[&str]) -> String {

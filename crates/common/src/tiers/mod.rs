@@ -1,0 +1,99 @@
+//! Storage tiers: their names, the policy that moves data between them, and the status that operators see.
+//! See docs/design/tiers.md.
+
+mod heat;
+mod object;
+mod reports;
+mod status;
+
+use std::fmt;
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use heat::Heat;
+pub use object::{ObjectName, ParseObjectNameError};
+pub use reports::{BucketUse, Cleanup, CleanupKind, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
+pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, TierUsage};
+
+/// The tier label of a volume server that keeps its data in a bucket. The label `cold` is an ordinary disk.
+pub const BUCKET_LABEL: &str = "cold-bucket";
+
+/// A storage tier. Faster tiers sort first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Tier {
+    Hot,
+    Warm,
+    Cold,
+}
+
+impl Tier {
+    pub const ALL: [Self; 3] = [Self::Hot, Self::Warm, Self::Cold];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Hot => "hot",
+            Self::Warm => "warm",
+            Self::Cold => "cold",
+        }
+    }
+
+    /// The tier of a volume server or volume with this label.
+    pub fn of_label(label: &str) -> Option<Self> {
+        match label {
+            BUCKET_LABEL => Some(Self::Cold),
+            name => Self::ALL.into_iter().find(|tier| tier.name() == name),
+        }
+    }
+}
+
+impl fmt::Display for Tier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// The thresholds of automatic tiering. docs/tiering.md describes each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TieringPolicy {
+    /// 0 disables promotion.
+    pub promote_reads: u32,
+    pub promote_window: Duration,
+    pub warm_after: Duration,
+    pub cold_after: Duration,
+    /// In reads per GiB per day.
+    pub demote_below: u64,
+    /// In reads per GiB per day.
+    pub promote_above: u64,
+    pub pressure_percent: u64,
+    pub relief_percent: u64,
+    pub check_every: Duration,
+    pub move_bytes_per_s: u64,
+}
+
+impl Default for TieringPolicy {
+    fn default() -> Self {
+        Self {
+            promote_reads: 2,
+            promote_window: Duration::from_hours(1),
+            warm_after: Duration::from_hours(7 * 24),
+            cold_after: Duration::from_hours(30 * 24),
+            demote_below: 1,
+            promote_above: 1_000,
+            pressure_percent: 85,
+            relief_percent: 70,
+            check_every: Duration::from_mins(1),
+            move_bytes_per_s: 64 << 20,
+        }
+    }
+}
+
+impl TieringPolicy {
+    /// The part of the policy that volume servers apply.
+    pub fn heat_settings(&self) -> HeatSettings {
+        let Self { promote_reads, promote_window, check_every, move_bytes_per_s, .. } = *self;
+        HeatSettings { promote_reads, promote_window, check_every, move_bytes_per_s }
+    }
+}

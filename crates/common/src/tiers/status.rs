@@ -1,0 +1,159 @@
+//! Tiers and moves as operators see them. The HTTP API returns these types as JSON.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Tier;
+use crate::ids::VolumeId;
+
+/// Why a volume moves.
+// The masters store this by position, so add variants only at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveReason {
+    Operator,
+    Misplaced,
+    Pressure,
+    Idle,
+    Garbage,
+    Popular,
+}
+
+impl MoveReason {
+    pub const ALL: [Self; 6] =
+        [Self::Operator, Self::Misplaced, Self::Pressure, Self::Idle, Self::Garbage, Self::Popular];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Operator => "operator",
+            Self::Misplaced => "misplaced",
+            Self::Pressure => "pressure",
+            Self::Idle => "idle",
+            Self::Garbage => "garbage",
+            Self::Popular => "popular",
+        }
+    }
+
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Operator => "requested by an operator",
+            Self::Misplaced => "a replica is in a retired directory or another tier",
+            Self::Pressure => "its directory is nearly full",
+            Self::Idle => "it is rarely read",
+            Self::Garbage => "half of its bytes in the bucket are garbage",
+            Self::Popular => "it is read often",
+        }
+    }
+}
+
+/// The stage that a move has reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobState {
+    Planned,
+    Sealing,
+    Waiting,
+    Copying,
+    Paused,
+    Releasing,
+    Cancelled,
+}
+
+impl JobState {
+    pub const ALL: [Self; 7] = [
+        Self::Planned,
+        Self::Sealing,
+        Self::Waiting,
+        Self::Copying,
+        Self::Paused,
+        Self::Releasing,
+        Self::Cancelled,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Planned => "planned",
+            Self::Sealing => "sealing",
+            Self::Waiting => "waiting",
+            Self::Copying => "copying",
+            Self::Paused => "paused",
+            Self::Releasing => "releasing",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobAction {
+    Pause,
+    Resume,
+    Cancel,
+}
+
+impl JobAction {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Cancel => "cancel",
+        }
+    }
+}
+
+/// The move of one volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Job {
+    /// Null if the move is only planned.
+    pub id: Option<u64>,
+    pub volume: VolumeId,
+    pub from: Tier,
+    pub to: Tier,
+    /// The address of the server that receives the copy or releases its replica.
+    pub server: Option<String>,
+    /// Null while old data is being released.
+    pub reason: Option<MoveReason>,
+    pub state: JobState,
+    /// Bytes copied so far, over all replicas.
+    pub done_bytes: u64,
+    pub total_bytes: u64,
+    /// What the job is waiting for, or why its last attempt failed.
+    pub problem: Option<String>,
+}
+
+/// A list of moves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobList {
+    pub jobs: Vec<Job>,
+    /// Whether further jobs were omitted.
+    pub more: bool,
+}
+
+/// The totals of one tier.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TierUsage {
+    pub tier: Tier,
+    pub servers: u32,
+    pub volumes: u32,
+    /// Null for a bucket.
+    pub capacity_bytes: Option<u64>,
+    /// Includes all replicas and `promoted_bytes`.
+    pub used_bytes: u64,
+    pub promoted_bytes: u64,
+    /// Reads that this tier served.
+    pub reads: u64,
+    /// Its share of all reads, from 0 to 1.
+    pub read_share: f64,
+}
+
+/// The status of all tiers. Counters run from each volume server's start.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TierStatus {
+    /// Whether data changes tier automatically.
+    pub automatic: bool,
+    pub tiers: Vec<TierUsage>,
+    /// Number of moves in progress.
+    pub jobs: u32,
+    pub moved_bytes: u64,
+    pub bucket_requests: u64,
+    pub problems: Vec<String>,
+}

@@ -1,0 +1,110 @@
+//! Stubs: needles that stand for data in an object of the bucket.
+//!
+//! ```text
+//! 0         1       2        6        10      18            34      42
+//! | version | codec | length | offset | epoch | incarnation | nonce | a CRC32C per 64 KiB of the data |
+//! ```
+
+use std::ops::Range;
+
+use hay_common::checksum::crc32c;
+use hay_common::ids::{Epoch, Incarnation};
+use hay_common::tiers::ObjectName;
+
+use crate::codec::Fields;
+use crate::{BLOCK_BYTES, Sums};
+
+/// The codec of a stub. No content has it, because it sets both encryption flags.
+pub const STUB_CODEC: u8 = 255;
+const VERSION: u8 = 1;
+
+/// Where a needle's data is, and its checksums.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stub {
+    pub codec: u8,
+    pub length: u32,
+    pub object: ObjectName,
+    pub offset: u32,
+    sums: Vec<u32>,
+}
+
+impl Stub {
+    /// Describes the data with these checksums at `offset` of `object`.
+    pub fn new(codec: u8, sums: &Sums, object: ObjectName, offset: u32) -> Self {
+        Self { codec, length: sums.len() as u32, object, offset, sums: sums.blocks().collect() }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = vec![VERSION, self.codec];
+        out.extend_from_slice(&self.length.to_le_bytes());
+        out.extend_from_slice(&self.offset.to_le_bytes());
+        out.extend_from_slice(&self.object.epoch.0.to_le_bytes());
+        out.extend_from_slice(self.object.file.as_bytes());
+        out.extend_from_slice(&self.object.nonce.to_le_bytes());
+        self.sums.iter().for_each(|sum| out.extend_from_slice(&sum.to_le_bytes()));
+        out
+    }
+
+    /// Returns `None` for another version or a wrong length. The needle's own checksum covers the bytes.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes);
+        fields.u8().filter(|version| *version == VERSION)?;
+        let (codec, length, offset) = (fields.u8()?, fields.u32()?, fields.u32()?);
+        let (epoch, file) = (Epoch(fields.u64()?), Incarnation::from_slice(fields.bytes(16)?)?);
+        let object = ObjectName { epoch, file, nonce: fields.u64()? };
+        let sums =
+            (0..(length as usize).div_ceil(BLOCK_BYTES)).map(|_| fields.u32()).collect::<Option<_>>()?;
+        fields.0.is_empty().then_some(Self { codec, length, object, offset, sums })
+    }
+
+    /// The part of the object to fetch for a range of the data: the whole blocks that contain it.
+    pub fn extent(&self, range: &Range<usize>) -> Range<u64> {
+        let start = range.start / BLOCK_BYTES * BLOCK_BYTES;
+        let end = range.end.next_multiple_of(BLOCK_BYTES).min(self.length as usize);
+        u64::from(self.offset) + start as u64..u64::from(self.offset) + end as u64
+    }
+
+    /// Verifies the fetched [`Stub::extent`] of `range`, and returns the position of `range` within it.
+    pub fn verify(&self, range: &Range<usize>, fetched: &[u8]) -> Option<Range<usize>> {
+        let (extent, skipped) = (self.extent(range), range.start % BLOCK_BYTES);
+        let sums = self.sums.get(range.start / BLOCK_BYTES..)?;
+        let is_intact = fetched.len() as u64 == extent.end - extent.start
+            && fetched.chunks(BLOCK_BYTES).zip(sums).all(|(block, sum)| crc32c(block) == *sum);
+        is_intact.then_some(skipped..skipped + range.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stub_of(data: &[u8]) -> Stub {
+        let object =
+            ObjectName { epoch: Epoch(3), file: Incarnation::from_slice(&[9; 16]).unwrap(), nonce: 7 };
+        Stub::new(1, &Sums::of([data]), object, 256)
+    }
+
+    #[test]
+    fn golden_bytes_of_a_stub() {
+        let stub = stub_of(b"123456789");
+        let head = [1, 1, 9, 0, 0, 0, 0, 1, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0];
+        let bytes = [&head[..], &[9; 16], &[7, 0, 0, 0, 0, 0, 0, 0], &[0x83, 0x92, 0x06, 0xe3]].concat();
+        assert_eq!((stub.encode(), Stub::decode(&bytes)), (bytes.clone(), Some(stub)));
+        assert!((0..bytes.len()).all(|len| Stub::decode(&bytes[..len]).is_none()));
+        assert_eq!(Stub::decode(&[&[2], &bytes[1..]].concat()), None);
+    }
+
+    #[test]
+    fn a_range_is_verified_by_its_blocks() {
+        let data: Vec<u8> = (0..3 * BLOCK_BYTES + 5).map(|n| (n % 251) as u8).collect();
+        let stub = stub_of(&data);
+        for range in [0..1, 70_000..140_000, data.len() - 1..data.len(), 0..data.len()] {
+            let extent = stub.extent(&range);
+            let mut fetched = data[extent.start as usize - 256..extent.end as usize - 256].to_vec();
+            assert_eq!(fetched[stub.verify(&range, &fetched).unwrap()], data[range.clone()]);
+            assert_eq!(stub.verify(&range, &fetched[1..]), None);
+            *fetched.last_mut().unwrap() ^= 1;
+            assert_eq!(stub.verify(&range, &fetched), None);
+        }
+    }
+}
