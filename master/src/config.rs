@@ -8,6 +8,7 @@ use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
+use hay_common::tiers::TieringPolicy;
 use hay_consensus::transport::SharedTransport;
 use hay_proto::rpc::credential::ClusterKey;
 
@@ -26,6 +27,8 @@ pub struct MasterConfig {
     pub replicas: Option<u8>,
     /// Planning parameters.
     pub policy: Policy,
+    /// The tiering settings, if any were given. Overrides those in `policy`.
+    pub tiering: Option<TieringPolicy>,
     /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
     /// Minimum and maximum election timeout. If `None`, the range depends on this master's position in the
@@ -42,6 +45,7 @@ impl MasterConfig {
             durability: Durability::Sync,
             replicas: None,
             policy: Policy::default(),
+            tiering: None,
             snapshot_every_entries: hay_common::limits::SNAPSHOT_EVERY_ENTRIES,
             election: None,
         }

@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Epoch, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
-use hay_common::model::{Durability, LeasedVolume};
+use hay_common::model::Durability;
+use hay_common::tiers::Tier;
 use hay_consensus::{Group, GroupConfig, GroupDeps};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::lease::LeaseToken;
@@ -22,8 +23,10 @@ use crate::info::{MapPage, MemberInfo, VolumeInfo, WriteLease};
 use crate::limits::{LEASE_GRANT_WAIT, WRITE_LEASE_TTL};
 use crate::live::{Live, VolumeReport};
 use crate::machine::{Machine, SharedState};
+use crate::moves::STATE_VERSION;
 use crate::plan::{
-    Cancelled, Irreparable, Lacking, Policy, Repair, View, covers_all, differing, select, shortage,
+    Cancelled, Irreparable, Lacking, Policy, Repair, Selection, View, covers_all, differing,
+    select_with_fallback, shortage,
 };
 use crate::state::{Command, Configuration, Outcome, Part, State, Volume};
 
@@ -94,7 +97,14 @@ fn sized(config: &MasterConfig, group: GroupConfig) -> GroupConfig {
     let snapshot_every_entries = config.snapshot_every_entries;
     let (election_min, election_max) = config.election.unwrap_or((group.election_min, group.election_max));
     let durability = config.durability;
-    GroupConfig { durability, snapshot_every_entries, election_min, election_max, ..group }
+    GroupConfig {
+        durability,
+        snapshot_every_entries,
+        election_min,
+        election_max,
+        state_version: STATE_VERSION,
+        ..group
+    }
 }
 
 fn assemble(config: &MasterConfig, deps: MasterDeps, shared: SharedState, group: Group) -> Arc<MasterCore> {
@@ -108,7 +118,7 @@ fn assemble(config: &MasterConfig, deps: MasterDeps, shared: SharedState, group:
         closing: watch::Sender::new(false),
         clock: deps.clock,
         key: deps.key,
-        policy: config.policy,
+        policy: Policy { tiering: config.tiering.or(config.policy.tiering), ..config.policy },
         replicas: config.replicas,
         replaced: Mutex::new(None),
         durability: config.durability,
@@ -137,7 +147,13 @@ fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
         };
         format!("{needles} damaged, the first at offset {} of its file; {what}", report.first_damaged)
     });
-    report.fill_problem.clone().or_else(|| report.read_only_reason.clone()).or(damage)
+    let in_bucket = || report.tiering.bucket.as_ref()?.problem.clone();
+    report.fill_problem.clone().or_else(|| report.read_only_reason.clone()).or(damage).or_else(in_bucket)
+}
+
+/// The name under which users know the tier with this label.
+pub(crate) fn tier_name(label: &str) -> String {
+    Tier::of_label(label).map_or(label, |tier| tier.name()).to_owned()
 }
 
 fn page_size(limit: usize) -> usize {
@@ -262,7 +278,7 @@ impl MasterCore {
                 news.mark_unchanged();
                 leading.mark_unchanged();
                 let volumes = self.leasable(avoid, turn);
-                if covers_all(&volumes) {
+                if covers_all(&volumes.volumes) {
                     return Ok(volumes);
                 }
                 if !std::mem::replace(&mut told, true) {
@@ -283,17 +299,17 @@ impl MasterCore {
         if !self.leads() {
             return Err(LeaseError::NotLeader);
         }
-        if volumes.is_empty() {
+        if volumes.volumes.is_empty() {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            let short = shortage(&self.view(&state, &live), &volumes);
+            let short = shortage(&self.view(&state, &live), &[]);
             return Err(LeaseError::Short(short.unwrap_or(crate::plan::Shortage::NoServers)));
         }
         Ok(self.grant(volumes))
     }
 
-    fn leasable(&self, avoid: &[VolumeId], turn: usize) -> Vec<LeasedVolume> {
+    fn leasable(&self, avoid: &[VolumeId], turn: usize) -> Selection {
         let (state, live) = (self.shared.state.read(), self.live.lock());
-        select(&self.view(&state, &live), avoid, turn)
+        select_with_fallback(&self.view(&state, &live), avoid, turn)
     }
 
     /// Temporarily stops counting the volumes in `avoid` as ready, so that replacements are created.
@@ -312,15 +328,15 @@ impl MasterCore {
         }
     }
 
-    fn grant(&self, volumes: Vec<LeasedVolume>) -> WriteLease {
+    fn grant(&self, Selection { volumes, fallback, demoting }: Selection) -> WriteLease {
         let ttl_ms = u64::try_from(WRITE_LEASE_TTL.as_millis()).unwrap_or(u64::MAX);
         let token = LeaseToken {
             cluster: self.key.cluster(),
-            volumes: volumes.iter().map(|leased| (leased.volume, leased.epoch)).collect(),
+            volumes: volumes.iter().chain(&fallback).map(|leased| (leased.volume, leased.epoch)).collect(),
             expires_ms: self.clock.wall_ms().saturating_add(ttl_ms),
         };
         metrics::counter!("hay_master_leases_total").increment(1);
-        WriteLease { token: token.sign(&self.key), volumes, ttl: WRITE_LEASE_TTL }
+        WriteLease { token: token.sign(&self.key), volumes, ttl: WRITE_LEASE_TTL, fallback, demoting }
     }
 
     /// Looks up volumes by id, omitting those that are not in the map.
@@ -456,6 +472,12 @@ impl MasterCore {
         // Only the leader receives heartbeats, so a follower reports every server as alive.
         let leads = self.group.leading().borrow().is_some();
         let reports = || volume.members.iter().filter_map(|member| live.report(member.node, id, now));
+        let sizes = || {
+            reports().map(|report| match &report.tiering.bucket {
+                Some(bucket) => (bucket.stored_bytes, bucket.stored_bytes.saturating_sub(bucket.live_bytes)),
+                None => (report.size_bytes, report.garbage_bytes),
+            })
+        };
         let view = self.view(state, live);
         let differing = differing(&view, id, volume);
         let is_mixed = state.mixed.contains(&id);
@@ -482,11 +504,11 @@ impl MasterCore {
             size: volume.class.size,
             state: volume.state,
             members: members.collect(),
-            size_bytes: reports().map(|report| report.size_bytes).max().unwrap_or(0),
+            size_bytes: sizes().map(|(size, _)| size).max().unwrap_or(0),
             needles: reports().map(|report| report.needles).max().unwrap_or(0),
-            garbage_bytes: reports().map(|report| report.garbage_bytes).max().unwrap_or(0),
+            garbage_bytes: sizes().map(|(_, garbage)| garbage).max().unwrap_or(0),
             collection: volume.class.collection.clone(),
-            tier: volume.class.tier.clone(),
+            tier: tier_name(&volume.class.tier),
             read_only_reason: reports()
                 .find_map(|report| report.read_only_reason.clone())
                 .unwrap_or_default(),

@@ -12,6 +12,7 @@ use hay_common::limits::{HEARTBEAT_EVERY, HEARTBEAT_GONE};
 use crate::core::MasterCore;
 use crate::limits::SURVEY_EVERY;
 use crate::mixed::Tended;
+use crate::moves::Schedule;
 use crate::plan::{decide, even_out};
 use crate::state::{Command, Outcome};
 
@@ -31,6 +32,7 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
     let mut measured = core.clock.monotonic();
     let mut turns = Turns::new();
     let mut tended = Tended::default();
+    let mut schedule = Schedule::default();
     loop {
         let term = *leading.borrow_and_update();
         if term != led {
@@ -38,9 +40,11 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
             configured = false;
             turns.clear();
             tended = Tended::default();
+            schedule = Schedule::default();
             if term.is_none() {
                 // The next leader reports these metrics. Stale values here would never be updated.
                 MasterCore::forget_figures();
+                core.publish_tier_gauges();
             }
         }
         // Resets the soft state if this is the first call in a new term.
@@ -56,12 +60,16 @@ pub(crate) async fn run(core: Arc<MasterCore>) {
         news.mark_unchanged();
         if term.is_some() {
             act(&core).await;
+            if core.start_due_moves(&mut schedule).await {
+                act(&core).await;
+            }
         }
         let before = core.clock.monotonic();
         if term.is_some() && before.saturating_sub(measured) >= SURVEY_EVERY {
             match core.measure() {
                 Some(uneven) => {
                     measured = before;
+                    core.publish_tier_gauges();
                     complete(&core, uneven, &mut turns).await;
                     core.tend_mixed(&mut tended).await;
                 }
@@ -125,6 +133,11 @@ async fn act(core: &MasterCore) {
             let mut live = core.live.lock();
             plan.down.into_iter().for_each(|(node, down)| live.send(node, down, now));
             live.tell(version);
+            for (volume, reason) in plan.aborted {
+                metrics::counter!("hay_master_moves_failed_total").increment(1);
+                tracing::warn!(%volume, reason, "move aborted");
+                live.moves.failed(volume, reason, now);
+            }
         }
         if plan.commands.is_empty() {
             return;
@@ -146,7 +159,10 @@ async fn act(core: &MasterCore) {
                     {
                         core.live.lock().completed(*target, *volume);
                     }
-                    tracing::info!(?command, ?outcome, "changed the volume map");
+                    match command {
+                        Command::Move { volume, step } => core.note_move_step(*volume, step),
+                        _ => tracing::info!(?command, ?outcome, "changed the volume map"),
+                    }
                 }
                 Err(error) => {
                     failed = true;

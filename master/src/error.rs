@@ -130,6 +130,9 @@ pub(crate) fn describe(shortage: &Shortage) -> String {
             "a new volume needs {wanted} volume servers with room above their free-space reserves, and {roomy} has it: add \
              disks or servers, or delete"
         ),
+        Shortage::Demoting => {
+            "the hot and warm tiers are full; writes resume as volumes move to the cold tier".to_owned()
+        }
         Shortage::Failing { size, wait, reason } => format!(
             "no volume for {} contents can be written to: volume servers fail each other; {reason}. The next ones are made in \
              {} s",

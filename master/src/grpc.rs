@@ -9,8 +9,9 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX};
 use hay_common::model::Durability;
+use hay_common::tiers::VolumeTiering;
 use hay_consensus::grpc::{changed_out, members_out, wanted_change};
-use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
+use hay_proto::convert::{ConvertError, WireId, job_action, optional, size_class, volume_state};
 use hay_proto::rpc::{self, BoxStream, to_status, with_leader};
 use hay_proto::v1::{self, heartbeat_command, master_server};
 use tokio::sync::mpsc;
@@ -157,6 +158,33 @@ impl master_server::Master for MasterCore {
         Ok(Response::new(v1::SealVolumeReply { volume: Some(wire_volume(sealed)) }))
     }
 
+    async fn move_volume(
+        &self,
+        request: Request<v1::MoveVolumeRequest>,
+    ) -> Result<Response<v1::Job>, Status> {
+        let v1::MoveVolumeRequest { volume, to, dry_run } = request.into_inner();
+        self.reply(self.start_move(VolumeId(volume), &to, dry_run).await)
+    }
+
+    async fn list_jobs(
+        &self,
+        request: Request<v1::ListJobsRequest>,
+    ) -> Result<Response<v1::JobList>, Status> {
+        self.reply(self.job_list(request.get_ref().planned))
+    }
+
+    async fn change_job(&self, request: Request<v1::ChangeJobRequest>) -> Result<Response<v1::Job>, Status> {
+        let v1::ChangeJobRequest { job, action, dry_run } = request.into_inner();
+        self.reply(self.control_job(job, job_action("change_job_request.action", action)?, dry_run).await)
+    }
+
+    async fn tier_status(
+        &self,
+        _: Request<v1::TierStatusRequest>,
+    ) -> Result<Response<v1::TierStatusReply>, Status> {
+        self.reply(self.tiers())
+    }
+
     async fn cluster_status(
         &self,
         _request: Request<v1::ClusterStatusRequest>,
@@ -179,6 +207,10 @@ impl MasterCore {
             Some(address) => with_leader(status, &address),
             None => status,
         }
+    }
+
+    fn reply<T>(&self, result: Result<impl Into<T>, impl Into<Failure>>) -> Result<Response<T>, Status> {
+        result.map(|value| Response::new(value.into())).map_err(|error| self.refuse(error.into()))
     }
 
     fn shared_self(&self) -> Result<Arc<Self>, Status> {
@@ -301,6 +333,8 @@ fn read_report(report: v1::HeartbeatReport) -> Result<(ClusterId, Report), Conve
         sequence: report.sequence,
         partial,
         instance: <[u8; 16]>::try_from(report.instance.as_ref()).ok().map(u128::from_be_bytes),
+        tiering: report.tiering.map(TryInto::try_into).transpose()?,
+        cleaned: report.cleaned.into_iter().map(Into::into).collect(),
     };
     Ok((cluster, report))
 }
@@ -325,6 +359,10 @@ fn read_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
         scrubbed_ms: report.scrubbed_ms,
         names: report.names,
         names_since: Duration::ZERO,
+        tiering: VolumeTiering {
+            heat: report.heat.unwrap_or_default().into(),
+            bucket: report.bucket.map(Into::into),
+        },
     })
 }
 
@@ -341,7 +379,7 @@ fn wire_command(down: Down, lease_key: Bytes) -> v1::HeartbeatCommand {
         Down::Confirm(volumes) => Command::Confirm(v1::ConfirmVolumes {
             volumes: volumes.into_iter().map(wire_confirmed).collect(),
         }),
-        Down::Fill { volume, epoch, class, sources, members, size_bytes, mixed } => {
+        Down::Fill { volume, epoch, class, sources, members, size_bytes, mixed, move_options } => {
             Command::Fill(v1::FillVolume {
                 volume: volume.0,
                 epoch: epoch.0,
@@ -350,11 +388,23 @@ fn wire_command(down: Down, lease_key: Bytes) -> v1::HeartbeatCommand {
                 members: wire_peers(members),
                 size_bytes,
                 mixed,
+                move_options: move_options.map(Into::into),
             })
         }
         Down::Seal { volume, epoch } => Command::Seal(v1::SealVolume { volume: volume.0, epoch: epoch.0 }),
+        Down::Release { volume, epoch, members } => Command::Release(v1::ReleaseVolume {
+            volume: volume.0,
+            epoch: epoch.0,
+            dropped: members.is_none(),
+            members: wire_peers(members.unwrap_or_default()),
+        }),
+        Down::Purge { volume, epoch } => Command::Purge(v1::PurgeVolume { volume: volume.0, epoch: epoch.0 }),
         Down::FullReport => Command::FullReport(v1::FullReport {}),
-        Down::Acknowledge { sequence } => Command::Acknowledge(v1::Acknowledge { sequence, lease_key }),
+        Down::Acknowledge { sequence, heat_settings } => Command::Acknowledge(v1::Acknowledge {
+            sequence,
+            lease_key,
+            heat_settings: heat_settings.map(Into::into),
+        }),
     };
     v1::HeartbeatCommand { command: Some(command) }
 }
@@ -422,6 +472,8 @@ fn wire_adopted(adopted: Adopted) -> v1::AdoptVolumesReply {
 fn wire_lease(lease: WriteLease) -> v1::WriteLease {
     v1::WriteLease {
         volumes: lease.volumes.into_iter().map(Into::into).collect(),
+        fallback: lease.fallback.into_iter().map(Into::into).collect(),
+        demoting: lease.demoting,
         token: lease.token,
         ttl_ms: u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX),
     }

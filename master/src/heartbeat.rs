@@ -37,6 +37,7 @@ impl Session {
         let term = *core.led.lock();
         let node = report.node;
         self.check(cluster, &report)?;
+        let is_new = !core.shared.state.read().nodes.contains_key(&node);
         let now = core.clock.monotonic();
         let session = match self.speaking {
             Some((_, session)) => session,
@@ -67,8 +68,9 @@ impl Session {
             let state = core.shared.state.read();
             let mut live = core.live.lock();
             let heard = live.hear(session, report, now);
+            let heat_settings = core.view(&state, &live).tiering().map(|policy| policy.heat_settings());
             match heard {
-                Heard::Known => live.send(node, Down::Acknowledge { sequence }, now),
+                Heard::Known => live.send(node, Down::Acknowledge { sequence, heat_settings }, now),
                 Heard::AskFull => live.send(node, Down::FullReport, now),
                 Heard::Replaced => return Err(HeartbeatError::Replaced),
             }
@@ -78,6 +80,9 @@ impl Session {
             }
             heard
         };
+        if is_new {
+            core.warn_of_replicas();
+        }
         tracing::trace!(%node, sequence, ?heard, "heartbeat");
         core.tell();
         Ok(())
@@ -93,7 +98,7 @@ impl Session {
         if self.speaking.is_some_and(|(node, _)| node != report.node) {
             return Err(HeartbeatError::SecondNode(report.node));
         }
-        let volumes = report.volumes.len().max(report.removed.len());
+        let volumes = report.volumes.len().max(report.removed.len()).max(report.cleaned.len());
         if volumes > HEARTBEAT_VOLUMES_MAX { Err(HeartbeatError::TooMany(volumes)) } else { Ok(()) }
     }
 
@@ -103,9 +108,6 @@ impl Session {
             return Ok(());
         }
         self.core.change(&Command::Register { node, info: info.clone() }).await?;
-        if known.is_none() {
-            self.core.warn_of_replicas();
-        }
         Ok(())
     }
 }

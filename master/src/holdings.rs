@@ -226,6 +226,7 @@ mod tests {
             scrubbed_ms: 0,
             names: None,
             names_since: Duration::ZERO,
+            tiering: Default::default(),
         }
     }
 

@@ -19,6 +19,10 @@ pub struct WriteLease {
     pub token: Bytes,
     /// Time after which the lease should be renewed.
     pub ttl: Duration,
+    /// Volumes of the next tier, which the token covers too.
+    pub fallback: Vec<LeasedVolume>,
+    /// Demotion will free space if all these volumes are full.
+    pub demoting: bool,
 }
 
 /// The status of one replica of a volume.

@@ -66,3 +66,26 @@ pub const SURVEY_EVERY: Duration = Duration::from_secs(10);
 pub const SURVEY_VOLUMES_AT_ONCE: usize = 16 * 1024;
 /// Maximum volumes listed in the cluster status.
 pub const STATUS_VOLUMES_MAX: usize = 16;
+
+// ---- moves ----
+
+/// Maximum moves in progress.
+pub const MOVES_MAX: usize = 4_096;
+/// The planner starts no move of a volume whose primary already has this many.
+pub const MOVES_PER_SERVER: usize = 4;
+/// Initial delay before a failed copy is tried again. It doubles with each failure.
+pub const MOVE_RETRY: Duration = Duration::from_secs(5);
+/// Maximum for that delay, and how long the planner leaves a volume alone after its move was cancelled.
+pub const MOVE_RETRY_MAX: Duration = Duration::from_secs(3600);
+/// A volume moves to a faster tier by itself only if it has not moved for this long.
+pub const MOVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Smaller volumes count as this large in reads per GiB, or a single read would make them popular.
+pub const HEAT_VOLUME_BYTES_MIN: u64 = 32 << 20;
+/// Interval between plans while a directory is nearly full or retired, or planned moves are waiting.
+pub const URGENT_PLAN_EVERY: Duration = Duration::from_millis(500);
+/// Time limit for asking the other masters whether they support moves.
+pub const VERSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the leader remembers that a server finished a release or purge.
+pub const CLEANUP_REMEMBERED: Duration = Duration::from_secs(60);
+/// Maximum jobs in a listing.
+pub const JOBS_LISTED_MAX: usize = 1_000;

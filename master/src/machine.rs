@@ -3,8 +3,8 @@
 //! ```text
 //! magic "hayMastr" 8 | format u32 | CRC32C of the state u32 | state (postcard)
 //! ```
-//! Format 2 appends the skipped volume ids to format 1, and format 3 appends the mixed volumes. A snapshot
-//! uses the oldest format that omits only empty lists, so that older masters can read it.
+//! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, and format 4 the moves.
+//! A snapshot uses the oldest format that omits only empty fields, so that older masters can read it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use hay_consensus::{StateError, StateMachine};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::state::{COMMAND_FORMAT, Command, DecodeError, State};
+use crate::state::{COMMAND_FORMAT, Command, DecodeError, Moves, State};
 
 const MAGIC: &[u8; 8] = b"hayMastr";
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 const HEAD_BYTES: usize = 16;
 const FILE: &str = "state";
 
@@ -103,17 +103,19 @@ impl StateMachine for Machine {
 
 fn format_of(state: &State) -> u32 {
     match (state.passed_over.is_empty(), state.mixed.is_empty()) {
+        _ if state.moves != Moves::default() => FORMAT,
         (true, true) => 1,
         (false, true) => 2,
-        (_, false) => FORMAT,
+        (_, false) => 3,
     }
 }
 
-/// The trailing bytes that `format` omits: the encodings of the empty lists added by later formats.
+/// The trailing bytes that `format` omits: the encodings of the empty fields added by later formats.
 fn left_out(format: u32) -> &'static [u8] {
     match format {
-        1 => &[0, 0, 0],
-        2 => &[0],
+        1 => &[0; 7],
+        2 => &[0; 5],
+        3 => &[0; 4],
         _ => &[],
     }
 }

@@ -6,16 +6,16 @@ use hay_common::model::VolumeState;
 use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
 
-use crate::core::MasterCore;
+use crate::core::{MasterCore, tier_name};
 use crate::error::describe;
 use crate::info::{ClusterStatus, NodeInfo};
 use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_VOLUMES_AT_ONCE};
 use crate::live::Live;
 use crate::plan::{
-    Excluded, Lacking, Strays, Survey, View, awaited, excluded, gone, select, shortage, strays, survey,
-    unknown,
+    Excluded, Lacking, Strays, Survey, View, awaited, bucket_problems, excluded, gone, select, shortage,
+    strays, survey, unknown,
 };
-use crate::state::State;
+use crate::state::{Node, State};
 
 impl MasterCore {
     /// Checks that this master is working, either as the leader or as a follower of a known leader. For the
@@ -75,7 +75,7 @@ impl MasterCore {
             let known = live.node(*id).filter(|_| !servers_unknown);
             NodeInfo {
                 id: *id,
-                info: info.clone(),
+                info: Node { tier: tier_name(&info.tier), ..info.clone() },
                 alive: !servers_unknown && live.alive(*id, view.now),
                 heard_ago: known.map(|node| view.now.saturating_sub(node.heard)),
                 free_bytes: known.map_or(0, |node| node.disk_free_bytes),
@@ -155,8 +155,10 @@ impl MasterCore {
 
     /// Logs a warning if new volumes get only one replica although several servers are registered.
     pub(crate) fn warn_of_replicas(&self) {
-        let state = self.shared.state.read();
-        if let Some(warning) = one_copy(state.configuration.replicas, state.nodes.len()) {
+        let (state, live) = (self.shared.state.read(), self.live.lock());
+        // Only servers that have reported can be told apart from further directories of one process.
+        let processes = live.nodes().count() - live.extra_directories();
+        if let Some(warning) = one_copy(state.configuration.replicas, processes) {
             tracing::warn!("{warning}");
         }
     }
@@ -182,6 +184,9 @@ fn without_leader(status: &GroupStatus) -> String {
 fn in_words(view: &View<'_>, node: NodeId, why: Excluded) -> String {
     match why {
         Excluded::Silent => "it is not heard".to_owned(),
+        Excluded::Draining => {
+            "it is a retired directory, and its volumes move to other directories".to_owned()
+        }
         Excluded::NoRoom => "its disk is full up to its free-space reserve, or nearly".to_owned(),
         Excluded::Broken(volumes) => format!(
             "{volumes} volumes have failed there by its own fault: look at its log and its disk, and start it again; what \
@@ -236,7 +241,7 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
     let first = [
         (!unknown.is_empty()).then(|| never_made(&unknown)),
         problem.map(|problem| format!("the leading master: {problem}")),
-        one_copy(replicas, view.state.nodes.len()),
+        one_copy(replicas, view.state.nodes.len().saturating_sub(view.live.extra_directories())),
         replaced.map(|before| {
             format!(
                 "a new volume is kept on {replicas} servers since this master leads, and was on {before} before: if nobody \
@@ -248,7 +253,13 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
         merged(view).filter(|_| group.leading),
         gone,
     ];
-    first.into_iter().flatten().chain(strays.iter().map(|strays| left_over(view, strays))).collect()
+    let in_bucket = if group.leading { bucket_problems(view) } else { Vec::new() };
+    first
+        .into_iter()
+        .flatten()
+        .chain(in_bucket)
+        .chain(strays.iter().map(|strays| left_over(view, strays)))
+        .collect()
 }
 
 /// The warning about mixed volumes. Lists them, and any absent members that they are waiting for.

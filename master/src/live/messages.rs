@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
+use hay_common::tiers::{Cleanup, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
 
 use crate::state::{Node, Part, Peer};
 
@@ -45,6 +46,7 @@ pub struct VolumeReport {
     pub names: Option<u64>,
     /// When `names` last changed, on the leader's clock. The leader sets this on receiving the report.
     pub names_since: Duration,
+    pub tiering: VolumeTiering,
 }
 
 /// One heartbeat.
@@ -73,6 +75,10 @@ pub struct Report {
     pub partial: bool,
     /// Identifies this run of the server process. `None` if the server does not send it.
     pub instance: Option<u128>,
+    /// `None` if the server does not support moves.
+    pub tiering: Option<ServerTiering>,
+    /// Finished release and purge orders.
+    pub cleaned: Vec<Cleanup>,
 }
 
 /// The map's entry for a volume, sent to a server that reported it.
@@ -120,7 +126,18 @@ pub enum Down {
         size_bytes: u64,
         /// Whether the volume is mixed, so that each replica may hold needles that no other has.
         mixed: bool,
+        move_options: Option<MoveOptions>,
     },
+    /// Delete a replica that has left the volume, if the members have theirs.
+    Release {
+        volume: VolumeId,
+        /// The epoch in which it left.
+        epoch: Epoch,
+        /// `None` if the volume has been dropped.
+        members: Option<Vec<Peer>>,
+    },
+    /// Delete the volume's objects up to this epoch.
+    Purge { volume: VolumeId, epoch: Epoch },
     /// Persist the higher epoch and stop accepting appends.
     Seal {
         volume: VolumeId,
@@ -130,5 +147,5 @@ pub enum Down {
     /// Send a full report.
     FullReport,
     /// Acknowledges a report.
-    Acknowledge { sequence: u64 },
+    Acknowledge { sequence: u64, heat_settings: Option<HeatSettings> },
 }

@@ -2,6 +2,7 @@
 //! in every term.
 
 mod messages;
+mod moves;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -11,18 +12,20 @@ use hay_common::limits::{
     HEARTBEAT_COMMAND_AGAIN, HEARTBEAT_GONE, HEARTBEAT_TIMEOUT, NODE_SUSPECTED, VOLUME_AVOIDED,
 };
 use hay_common::model::SizeClass;
+use hay_common::tiers::{Cleanup, ServerTiering};
 use tokio::sync::mpsc;
 
 use crate::holdings::Holdings;
 use crate::limits::{
-    DOUBTFUL_VOLUMES_MAX, GROWTH_CALM, GROWTH_PAUSE, GROWTH_PAUSE_MAX, NODE_SUSPECTED_MAX,
-    VOLUME_CREATE_PATIENCE,
+    CLEANUP_REMEMBERED, DOUBTFUL_VOLUMES_MAX, GROWTH_CALM, GROWTH_PAUSE, GROWTH_PAUSE_MAX,
+    NODE_SUSPECTED_MAX, VOLUME_CREATE_PATIENCE,
 };
 use crate::state::NewVolume;
 use crate::suspicion::Suspicions;
 use crate::terms::{Lengths, Terms};
 
 pub use messages::{Confirmed, Down, Report, VolumeReport};
+pub use moves::MoveHistory;
 
 /// A server that has reported in the current term.
 #[derive(Debug)]
@@ -58,6 +61,10 @@ pub struct LiveNode {
     sent: HashMap<(VolumeId, Epoch), Duration>,
     /// When the server was first asked to create each volume.
     asked: HashMap<VolumeId, Duration>,
+    /// `None` if the server does not support moves.
+    pub tiering: Option<ServerTiering>,
+    /// When it reported each recent release or purge as finished.
+    cleaned: HashMap<Cleanup, Duration>,
 }
 
 impl LiveNode {
@@ -130,6 +137,7 @@ pub struct Live {
     told: u64,
     /// Volumes whose presence, health or needle digest changed on some server since the last `take_news`.
     news: BTreeSet<VolumeId>,
+    pub moves: MoveHistory,
 }
 
 impl Live {
@@ -163,6 +171,8 @@ impl Live {
             confirmed: HashMap::new(),
             sent: HashMap::new(),
             asked: HashMap::new(),
+            tiering: None,
+            cleaned: HashMap::new(),
         };
         self.nodes.insert(node, fresh);
         self.suspicions.acquit(node);
@@ -219,6 +229,9 @@ impl Live {
         known.reserve_bytes = report.reserve_bytes;
         known.disk_free_bytes = report.free_bytes;
         known.total_bytes = report.total_bytes;
+        known.tiering = report.tiering;
+        known.cleaned.retain(|_, at| now.saturating_sub(*at) < CLEANUP_REMEMBERED);
+        known.cleaned.extend(report.cleaned.into_iter().map(|cleanup| (cleanup, now)));
         if report.full {
             known.gathering = Some(HashSet::new());
         }
@@ -443,10 +456,14 @@ impl Live {
         let Some(known) = self.nodes.get_mut(&node) else { return };
         if let Down::Create { volume, epoch, .. }
         | Down::Seal { volume, epoch }
+        | Down::Release { volume, epoch, .. }
         | Down::Fill { volume, epoch, .. } = &down
         {
             known.sent.retain(|_, at| now.saturating_sub(*at) < HEARTBEAT_COMMAND_AGAIN);
             known.sent.insert((*volume, *epoch), now);
+        }
+        if let Down::Purge { volume, .. } = &down {
+            known.sent.insert((*volume, moves::PURGE_EPOCH), now);
         }
         if let Down::Create { volume, .. } = &down {
             known.asked.retain(|_, at| now.saturating_sub(*at) < VOLUME_CREATE_PATIENCE * 2);

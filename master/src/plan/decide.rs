@@ -12,10 +12,10 @@ use super::copies::is_completing;
 use super::garbage::littered;
 use super::growth::{growth, superseded};
 use super::leftovers::succeeded;
-use super::{Fill, View, confirm};
+use super::{Fill, View, cleanup, confirm, moves};
 use crate::limits::VOLUME_CREATE_PATIENCE;
 use crate::live::{Down, VolumeReport};
-use crate::state::{Command, Job, Part, Volume};
+use crate::state::{Command, Job, Part, Peer, Volume};
 
 /// The leader's next actions. Planning again after they have taken effect yields nothing new.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub struct Plan {
     pub commands: Vec<Command>,
     /// Commands to send to volume servers.
     pub down: Vec<(NodeId, Down)>,
+    /// Copies that `commands` abort, each with the reason.
+    pub aborted: Vec<(VolumeId, String)>,
 }
 
 /// Computes the leader's next actions.
@@ -48,6 +50,8 @@ pub fn decide(view: &View<'_>) -> Plan {
     for (id, volume) in useless.into_iter().filter(|(id, _)| !littered.contains(id)) {
         plan.commands.push(seal(view, id, volume));
     }
+    moves::advance(view, &mut plan);
+    cleanup::advance(view, &mut plan);
     plan.commands.extend(emptied(view));
     plan.commands.extend(succeeded(view));
     for (node, mut news) in confirm::changes(view) {
@@ -116,7 +120,14 @@ fn writable(view: &View<'_>, id: VolumeId, volume: &Volume, is_littered: bool, p
         && (reports(view, id, volume).any(|report| report.incomplete)
             || volume.members.iter().any(|member| view.is_set_back(member.node, id)));
     let is_full = is_littered || view.fill(id, volume) == Fill::Full;
-    if passed || lacks || is_full || has_lost_a_replica(view, id, volume) {
+    let must_move = view.state.moves.jobs.get(&id).is_some_and(|job| !job.paused)
+        || volume.members.iter().any(|member| view.live.is_draining(member.node));
+    if passed
+        || lacks
+        || is_full
+        || must_move && reports(view, id, volume).next().is_some()
+        || has_lost_a_replica(view, id, volume)
+    {
         plan.commands.push(seal(view, id, volume));
     }
 }
@@ -143,6 +154,7 @@ fn emptied(view: &View<'_>) -> impl Iterator<Item = Command> {
         // A volume appears once per member, so consider only the primary's entry.
         volume.members.first().is_some_and(|member| member.node == node)
             && volume.state == VolumeState::Sealed
+            && volume.members.iter().all(|member| member.part == Part::Replica)
             && view.state.fills(id).next().is_none()
             && view.is_blank(id, volume)
             && reports(view, id, volume).all(|report| has_sealed(report, volume.epoch))
@@ -167,7 +179,7 @@ fn has_lost_a_replica(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
 }
 
 /// Whether a member has persisted the seal for `epoch`.
-fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
+pub(super) fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
     report.epoch >= epoch && report.state == VolumeState::Sealed && !report.filling
 }
 
@@ -228,10 +240,7 @@ fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeI
         // A new file would be mistaken for the one that the target has lost or cannot open.
         return;
     }
-    let is_source = |node: NodeId| node != target && view.live.report(node, id, view.now).is_some();
-    let replicas = volume.members.iter().filter(|member| member.part == Part::Replica);
-    let sources: Vec<_> =
-        replicas.filter(|m| is_source(m.node)).map(|member| view.state.peer(member.node)).collect();
+    let sources = sources(view, id, volume, target);
     // A corrupt or unwritable replica is rebuilt, from its own readable needles if there is no other source.
     let has_own = report.is_some_and(VolumeReport::is_unfit);
     if sources.is_empty() && !has_own || !view.live.due(target, id, volume.epoch, view.now) {
@@ -240,5 +249,23 @@ fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeI
     let members = volume.members.iter().filter(|member| Some(member.node) != replaces);
     let members = members.map(|member| view.state.peer(member.node)).collect();
     let (epoch, class, size_bytes) = (volume.epoch, volume.class.size, view.size(id, volume));
-    plan.down.push((target, Down::Fill { volume: id, epoch, class, sources, members, size_bytes, mixed }));
+    let fill =
+        Down::Fill { volume: id, epoch, class, sources, members, size_bytes, mixed, move_options: None };
+    plan.down.push((target, fill));
+}
+
+/// The reporting replicas from which `target` copies. A server with a bucket copies stubs if it can, because it
+/// would upload anything else again.
+pub(super) fn sources(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> Vec<Peer> {
+    let replicas =
+        volume.members.iter().filter(|member| member.part == Part::Replica).map(|member| member.node);
+    let mut nodes: Vec<NodeId> =
+        replicas.filter(|node| *node != target && view.live.report(*node, id, view.now).is_some()).collect();
+    let has_stubs = |node: &NodeId| view.state.is_bucket_server(*node);
+    if has_stubs(&target) && nodes.iter().any(has_stubs) {
+        nodes.retain(has_stubs);
+    }
+    // Reading from a disk costs no requests to the bucket.
+    nodes.sort_by_key(has_stubs);
+    nodes.into_iter().map(|node| view.state.peer(node)).collect()
 }

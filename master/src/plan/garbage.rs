@@ -82,8 +82,9 @@ fn on_full_disks(view: &View<'_>, open: &[Open<'_>]) -> BTreeSet<VolumeId> {
         }
     }
     let makes_room = |node: NodeId, free: u64| {
-        let reserve = view.live.node(node).map_or(0, |live| live.reserve_bytes);
-        free >= reserve.saturating_add(view.policy.free_bytes_min)
+        view.live
+            .node(node)
+            .is_some_and(|live| free >= live.reserve_bytes.saturating_add(view.room_bytes(live)))
     };
     let found = by_server.into_iter().filter(|(node, (free, _))| makes_room(*node, *free));
     found.flat_map(|(_, (_, there))| there).collect()

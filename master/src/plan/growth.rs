@@ -109,7 +109,8 @@ pub(super) fn growth(view: &View<'_>) -> Vec<NewVolume> {
 pub(super) fn tiers<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
     let mut tiers: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for node in candidates(view) {
-        if let Some(info) = view.state.nodes.get(&node) {
+        // Only moves put volumes into the bucket.
+        if let Some(info) = view.state.nodes.get(&node).filter(|_| !view.state.is_bucket_server(node)) {
             tiers.entry(&info.tier).or_default().push(node);
         }
     }
@@ -265,6 +266,8 @@ pub(super) fn new_volume(view: &View<'_>, size: SizeClass, nodes: Vec<NodeId>) -
 pub enum Excluded {
     /// It is unresponsive or has not finished its full report.
     Silent,
+    /// It is a retired directory that is being emptied.
+    Draining,
     /// Its free space is at or near the reserve.
     NoRoom,
     /// This many of its volumes have failed because of local faults.
@@ -277,6 +280,9 @@ pub enum Excluded {
 pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     if !view.live.stands(node, view.now) {
         return Some(Excluded::Silent);
+    }
+    if view.live.is_draining(node) {
+        return Some(Excluded::Draining);
     }
     // Do not count volumes that a repair has moved to another server.
     let is_member = |id: &VolumeId| {

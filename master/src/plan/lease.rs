@@ -6,9 +6,11 @@ use std::time::Duration;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::WRITE_LEASE_VOLUMES_MAX;
 use hay_common::model::{LeasedVolume, SizeClass};
+use hay_common::tiers::Tier as StorageTier;
 
 use super::growth::{Excluded, excluded};
 use super::placement::{are_crowded, places_by_tier};
+use super::tiers::is_demoting;
 use super::{Fill, SIZES, View};
 use crate::state::{Places, Volume};
 
@@ -33,6 +35,8 @@ pub enum Shortage {
         /// Number of servers required.
         wanted: usize,
     },
+    /// Too few servers have free space, but demotion will free some.
+    Demoting,
     /// Recently created volumes failed their first appends.
     Failing {
         /// The size class that has no writable volume.
@@ -52,7 +56,23 @@ pub enum Shortage {
 /// For every server, the lease includes a volume of each class that avoids it, if the cluster has one. Such
 /// volumes are listed as early as possible, because writers fail over in list order.
 pub fn select(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Vec<LeasedVolume> {
-    let mut chosen = Vec::new();
+    select_with_fallback(view, avoid, turn).volumes
+}
+
+/// The contents of a write lease.
+#[derive(Debug, Default)]
+pub struct Selection {
+    pub volumes: Vec<LeasedVolume>,
+    /// For each size class, a volume of the next tier to use when `volumes` are full.
+    pub fallback: Vec<LeasedVolume>,
+    /// Demotion will free space if all these volumes are full.
+    pub demoting: bool,
+}
+
+/// Like [`select`]. If tiering is automatic, `volumes` are in the fastest tier that has space.
+pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Selection {
+    let mut chosen = Selection { demoting: is_demoting(view), ..Selection::default() };
+    let is_tiered = view.tiering().is_some();
     let places = places_by_tier(view);
     for size in SIZES {
         let mut by_primary: BTreeMap<NodeId, Vec<Candidate>> = BTreeMap::new();
@@ -62,14 +82,19 @@ pub fn select(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Vec<LeasedVol
                 let replicas = view.state.addresses(volume);
                 let leased = LeasedVolume { volume: id, epoch: volume.epoch, class: size, replicas };
                 let nodes = volume.members.iter().map(|member| member.node).collect();
-                let rank = rank(view, &places, volume);
+                let tier = StorageTier::of_label(&volume.class.tier).filter(|_| is_tiered);
+                let rank = (rank(view, &places, volume), tier);
                 by_primary.entry(primary.node).or_default().push(Candidate { leased, nodes, rank });
             }
         }
         let mut candidates = spread(by_primary, turn);
         let best = candidates.iter().map(|candidate| candidate.rank).min();
+        let is_slower = |candidate: &&Candidate| best.is_some_and(|(_, tier)| candidate.rank.1 > tier);
+        let fallback = candidates.iter().filter(is_slower).min_by_key(|candidate| candidate.rank);
+        let most = WRITE_LEASE_VOLUMES_MAX / SIZES.len() - usize::from(fallback.is_some());
+        chosen.fallback.extend(fallback.map(|candidate| candidate.leased.clone()));
         candidates.retain(|candidate| Some(candidate.rank) == best);
-        chosen.extend(covering(candidates, WRITE_LEASE_VOLUMES_MAX / SIZES.len()));
+        chosen.volumes.extend(covering(candidates, most));
     }
     chosen
 }
@@ -77,7 +102,7 @@ pub fn select(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Vec<LeasedVol
 struct Candidate {
     leased: LeasedVolume,
     nodes: Vec<NodeId>,
-    rank: Rank,
+    rank: (Rank, Option<StorageTier>),
 }
 
 fn is_leasable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
@@ -96,7 +121,9 @@ enum Rank {
 }
 
 fn rank(view: &View<'_>, places: &BTreeMap<&str, Places>, volume: &Volume) -> Rank {
-    let takes_more = |node: NodeId| view.live.is_well(node, view.now) && view.has_room(node);
+    let takes_more = |node: NodeId| {
+        view.live.is_well(node, view.now) && view.has_room(node) && !view.live.is_draining(node)
+    };
     let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
     let there = places.get(volume.class.tier.as_str());
     if !nodes.iter().all(|node| takes_more(*node)) {
@@ -159,6 +186,9 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let mut tiers: BTreeMap<&str, Tier> = BTreeMap::new();
     for (node, info) in view.state.nodes.iter().filter(|(node, _)| view.live.speaks(**node, view.now)) {
         let why = excluded(view, *node);
+        if why == Some(Excluded::Draining) || view.state.is_bucket_server(*node) {
+            continue;
+        }
         let tier = tiers.entry(&info.tier).or_default();
         tier.there += usize::from(!matches!(why, Some(Excluded::Broken(_))));
         tier.roomy += usize::from(!matches!(why, Some(Excluded::Broken(_) | Excluded::NoRoom)));
@@ -171,7 +201,7 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     }
     let roomy = tiers.values().map(|tier| tier.roomy).max().unwrap_or(0);
     if roomy < wanted {
-        return Some(Shortage::NoRoom { roomy, wanted });
+        return Some(if is_demoting(view) { Shortage::Demoting } else { Shortage::NoRoom { roomy, wanted } });
     }
     let paused = tiers.iter().filter(|(_, tier)| tier.roomy >= wanted);
     match paused.map(|(name, _)| view.live.growth_pause(name, missing, view.now)).min().flatten() {

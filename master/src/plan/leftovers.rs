@@ -58,7 +58,10 @@ pub fn strays(view: &View<'_>) -> Vec<Strays> {
             let volume = view.state.volumes.get(&id);
             volume.is_some_and(|volume| volume.members.iter().any(|member| member.node == node))
         };
-        let is_stray = |report: &&VolumeReport| !is_member(report.id) && !is_unknown(view.state, report);
+        let is_stray = |report: &&VolumeReport| {
+            let is_released = view.state.moves.releases.contains_key(&(report.id, node));
+            !is_member(report.id) && !is_released && !is_unknown(view.state, report)
+        };
         let mut strays: Vec<_> = known.volumes.all().filter(is_stray).collect();
         strays.sort_unstable_by_key(|report| report.id);
         if !strays.is_empty() {

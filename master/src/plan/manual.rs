@@ -59,8 +59,9 @@ fn next(
 /// Whether a server has space for one volume more than those already planned for it.
 fn has_room_for_another(view: &View<'_>, new: &[NewVolume], node: NodeId) -> bool {
     let planned = new.iter().filter(|volume| volume.nodes.contains(&node)).count() as u64;
-    let wanted = view.policy.free_bytes_min.saturating_mul(planned + 1);
-    view.live.node(node).is_some_and(|live| live.free_bytes >= wanted)
+    view.live
+        .node(node)
+        .is_some_and(|live| live.free_bytes >= view.room_bytes(live).saturating_mul(planned + 1))
 }
 
 /// Why a volume cannot be sealed now.

@@ -2,34 +2,42 @@
 //! actions and the volumes to lease.
 
 mod adopt;
+mod cleanup;
 mod compare;
 mod confirm;
 mod copies;
 mod decide;
 mod garbage;
 mod growth;
+mod jobs;
 mod lease;
 mod leftovers;
 mod manual;
 mod mixed;
+mod moves;
 mod placement;
 mod repair;
 mod survey;
 
 #[cfg(test)]
 mod tests;
+mod tiers;
+mod usage;
 
 pub use adopt::{Adoption, Left, Plan as AdoptionPlan, adoptions, merges, pass_over, unknown};
 pub use compare::differing;
 pub use confirm::confirm;
 pub use decide::{Plan, decide};
 pub use growth::{Excluded, excluded};
-pub use lease::{Shortage, covers_all, select, shortage};
+pub use jobs::{MoveRefusal, describe_job, goal_of, jobs, planned_job};
+pub use lease::{Selection, Shortage, covers_all, select, select_with_fallback, shortage};
 pub use leftovers::{Strays, gone, strays};
 pub use manual::{Unsealable, further, seal_now};
 pub use mixed::{Held, Mixed, awaited, lose, mixed};
 pub use repair::{Cancelled, Irreparable, Repair, RepairStep, even_out, give_up, repair};
 pub use survey::{Lacking, Survey, survey};
+pub use tiers::{Scope, TierPlan, plan_tiers, pressured};
+pub use usage::{bucket_problems, tier_status};
 
 use std::time::Duration;
 
@@ -39,6 +47,7 @@ use hay_common::limits::{
     VOLUME_ROOM_BYTES,
 };
 use hay_common::model::{SizeClass, VolumeState};
+use hay_common::tiers::TieringPolicy;
 
 use crate::limits::{
     ACTIVE_VOLUMES_PER_CLASS_MAX, VOLUME_GROW_PERCENT, VOLUMES_PER_DISK_MANY, VOLUMES_PER_DISK_MIN,
@@ -64,6 +73,8 @@ pub struct Policy {
     pub full_percent: u64,
     /// Free space above its reserve that a server needs to get a new volume.
     pub free_bytes_min: u64,
+    /// The tiering settings, if this master was given any.
+    pub tiering: Option<TieringPolicy>,
 }
 
 impl Default for Policy {
@@ -75,6 +86,7 @@ impl Default for Policy {
             grow_percent: VOLUME_GROW_PERCENT,
             full_percent: VOLUME_FULL_PERCENT,
             free_bytes_min: VOLUME_ROOM_BYTES,
+            tiering: None,
         }
     }
 }
@@ -104,6 +116,20 @@ fn is_share(bytes: u64, of: u64, percent: u64) -> bool {
 }
 
 impl View<'_> {
+    /// The tiering policy, if tiering is automatic: this master or some volume server has tier settings.
+    pub fn tiering(&self) -> Option<TieringPolicy> {
+        let is_configured =
+            |known: &LiveNode| known.tiering.as_ref().is_some_and(|tiering| tiering.configured);
+        let by_servers =
+            || self.live.nodes().any(|(_, known)| is_configured(known)).then(TieringPolicy::default);
+        self.policy.tiering.or_else(by_servers)
+    }
+
+    /// Free space above its reserve that a server needs to get a new volume.
+    fn room_bytes(&self, known: &LiveNode) -> u64 {
+        known.tiering.as_ref().and_then(|tiering| tiering.room_bytes).unwrap_or(self.policy.free_bytes_min)
+    }
+
     /// Whether all members report the volume as writable in the map's epoch.
     fn writable(&self, id: VolumeId, volume: &Volume) -> bool {
         volume.state == VolumeState::Writable
@@ -136,7 +162,7 @@ impl View<'_> {
     /// Whether a server has enough free space above its reserve. A server that has only just run out rejects
     /// appends itself.
     fn has_room(&self, node: NodeId) -> bool {
-        self.live.node(node).is_some_and(|live| live.free_bytes >= self.policy.free_bytes_min)
+        self.live.node(node).is_some_and(|live| live.free_bytes >= self.room_bytes(live))
     }
 
     /// Size of the largest reported replica.
@@ -171,8 +197,8 @@ impl View<'_> {
         let left = live.reserve_bytes / 2;
         let bytes = left.saturating_mul(100) / (100 - COMPACT_GARBAGE_PERCENT);
         let count = (live.volumes.count() as u64).max(VOLUMES_PER_DISK_MANY);
-        let bytes = bytes.max(self.policy.free_bytes_min).saturating_mul(count) / VOLUMES_PER_DISK_MANY;
-        bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.policy.free_bytes_min)
+        let bytes = bytes.max(self.room_bytes(live)).saturating_mul(count) / VOLUMES_PER_DISK_MANY;
+        bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.room_bytes(live))
     }
 
     /// Whether a volume has reached `percent` of its target size.

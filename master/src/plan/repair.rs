@@ -380,8 +380,8 @@ impl<'a> Planner<'a> {
     /// `held` bytes. Excludes the reserve and the headroom for writers. `None` if the volume does not fit.
     fn room(&self, node: NodeId, held: u64) -> Option<u64> {
         let lacking = self.view.size(self.id, self.volume).saturating_sub(held);
-        let wanted = self.view.policy.free_bytes_min.saturating_add(lacking);
-        self.view.live.node(node)?.free_bytes.checked_sub(wanted)
+        let known = self.view.live.node(node)?;
+        known.free_bytes.checked_sub(self.view.room_bytes(known).saturating_add(lacking))
     }
 
     /// Whether a member has no running fill and has space for the data that it is missing.
@@ -433,6 +433,7 @@ impl<'a> Planner<'a> {
             !volume.members.iter().any(|m| m.node == *node)
                 && !plan.steps.iter().any(|step| step.target == *node)
                 && !self.has_something_else(*node)
+                && !stay.iter().any(|other| view.live.share_process(*other, *node))
         };
         let candidates = view.live.nodes().filter(|(node, _)| is_new(node) && usable(view, *node));
         let ranked = candidates.filter_map(|(node, _)| {

@@ -7,7 +7,7 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::{Class, Job, Member, Outcome, Part, Refusal, State, Volume};
+use super::{Class, Job, Member, Moves, Outcome, Part, Refusal, State, Volume};
 use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER, VOLUMES_MAX};
 
 /// An epoch above any that lost masters may have assigned after `epoch`.
@@ -168,6 +168,8 @@ impl State {
     /// - A writable volume is sealed, because the lost masters may already have sealed it and changed its
     ///   members.
     pub(super) fn go_on(&mut self) -> Result<Outcome, Refusal> {
+        // The lost masters may have finished or undone any move, so nothing may be deleted for one.
+        self.moves = Moves { in_use: self.moves.in_use, ..Moves::default() };
         let gone = self.own_gone();
         self.dropped.extend(gone);
         self.pass_over(VolumeId(0))?;

@@ -15,6 +15,16 @@ const FIRST_EPOCH: Epoch = Epoch(1);
 impl State {
     /// Applies one command.
     pub fn apply(&mut self, command: Command) -> Outcome {
+        // Repairs and adoptions take precedence over a move of the same volume.
+        let interrupted = match command {
+            Command::Repair { volume, .. }
+            | Command::Fill { volume, .. }
+            | Command::Complete { volume, .. }
+            | Command::Adopt { volume, .. }
+            | Command::Merge { volume, .. }
+            | Command::Mix { volume, .. } => Some(volume),
+            _ => None,
+        };
         let done = match command {
             Command::Configure(configuration) => {
                 if configuration.replicas == 0 || usize::from(configuration.replicas) > REPLICAS_MAX {
@@ -54,7 +64,11 @@ impl State {
             }
             Command::Alike(volumes) => self.alike(volumes),
             Command::Lose { volume, epoch, node } => self.lose(volume, epoch, node),
+            Command::Move { volume, step } => self.move_step(volume, step),
         };
+        if let Some(volume) = interrupted.filter(|_| done.is_ok()) {
+            self.interrupt_transfer(volume);
+        }
         done.unwrap_or_else(Outcome::Refused)
     }
 
@@ -93,7 +107,9 @@ impl State {
         if self.held(node).next().is_some() {
             return Err(Refusal::InUse);
         }
-        self.nodes.remove(&node).map(|_| Outcome::Done).ok_or(Refusal::UnknownNode)
+        self.nodes.remove(&node).ok_or(Refusal::UnknownNode)?;
+        self.moves.releases.retain(|(_, former), _| *former != node);
+        Ok(Outcome::Done)
     }
 
     /// Creates all of the volumes or none.
@@ -284,7 +300,8 @@ impl State {
     /// empty.
     fn remove(&mut self, id: VolumeId, epoch: Epoch, state: VolumeState) -> Result<Outcome, Refusal> {
         let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
-        if volume.state != state || volume.epoch != epoch || self.jobs_of(id).next().is_some() {
+        let is_copying = self.moves.jobs.get(&id).is_some_and(|job| job.transfer.is_some());
+        if volume.state != state || volume.epoch != epoch || self.jobs_of(id).next().is_some() || is_copying {
             return Err(Refusal::Passed);
         }
         self.forget_volume(id);
@@ -298,17 +315,26 @@ impl State {
         if let Some(volume) = self.volumes.remove(&id) {
             self.index.leave(id, &volume, &self.nodes);
             self.mixed.remove(&id);
+            if self.uses_bucket(&volume) {
+                self.schedule_purge(id, volume.epoch);
+            }
+            self.moves.jobs.remove(&id);
         }
     }
 
     /// Modifies a volume and raises the map version, so that watchers see the change.
     pub(super) fn change(&mut self, id: VolumeId, change: impl FnOnce(&mut Volume)) {
+        let used_bucket = self.volumes.get(&id).is_some_and(|volume| self.uses_bucket(volume));
         if let Some(volume) = self.volumes.get_mut(&id) {
             self.index.leave(id, volume, &self.nodes);
             change(volume);
             self.version += 1;
             volume.changed = self.version;
             self.index.enter(id, volume, &self.nodes);
+        }
+        if let Some(volume) = self.volumes.get(&id).filter(|volume| used_bucket && !self.uses_bucket(volume))
+        {
+            self.schedule_purge(id, volume.epoch);
         }
     }
 

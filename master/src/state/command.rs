@@ -10,12 +10,12 @@ use hay_common::model::SizeClass;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Class, Configuration, Node};
+use super::{Class, Configuration, MoveStep, Node};
 
 /// The format of the original commands, and of outcomes, which never leave the process.
 const FIRST: u8 = 1;
 /// The newest format.
-pub(crate) const FORMAT: u8 = 4;
+pub(crate) const FORMAT: u8 = 5;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +192,8 @@ pub enum Command {
         /// The lost member.
         node: NodeId,
     },
+    /// A step of a move. The first one is proposed only when all masters support it.
+    Move { volume: VolumeId, step: MoveStep },
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -259,7 +261,8 @@ impl Command {
         let format = match self {
             Self::PassOver { .. } | Self::Adopt { .. } | Self::GoOn => 2,
             Self::Merge { .. } => 3,
-            Self::Mix { .. } | Self::Alike(_) | Self::Lose { .. } => FORMAT,
+            Self::Mix { .. } | Self::Alike(_) | Self::Lose { .. } => 4,
+            Self::Move { .. } => FORMAT,
             _ => FIRST,
         };
         encode(format, self)

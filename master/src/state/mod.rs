@@ -9,6 +9,7 @@ mod apply;
 mod command;
 mod index;
 mod mixed;
+mod moves;
 
 #[cfg(test)]
 mod tests;
@@ -24,8 +25,9 @@ pub(crate) use command::FORMAT as COMMAND_FORMAT;
 pub use command::{Command, DecodeError, NewVolume, Outcome, Refusal};
 use index::Index;
 pub use index::{Places, Spread};
+pub use moves::{Goal, Move, MoveStep, Moves, Pending, Transfer};
 
-/// A volume's fixed attributes.
+/// A volume's attributes. Only the tier changes, when all members have moved.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Class {
     /// The size class of the contents that it stores.
@@ -83,6 +85,12 @@ pub struct Volume {
     pub members: Vec<Member>,
     /// The map version of this entry's last change.
     pub changed: u64,
+}
+
+impl Volume {
+    pub fn has_member(&self, node: NodeId) -> bool {
+        self.members.iter().any(|member| member.node == node)
+    }
 }
 
 /// A volume server's entry in the registry.
@@ -158,6 +166,7 @@ pub struct State {
     /// same id, or adopted replicas have not been compared yet. No member is replaced until all hold the same
     /// needles (docs/design/replication.md).
     pub mixed: BTreeSet<VolumeId>,
+    pub moves: Moves,
     /// Indexes derived from the other fields.
     #[serde(skip)]
     index: Index,

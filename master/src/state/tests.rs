@@ -210,7 +210,7 @@ fn golden_bytes_of_commands() {
     assert_eq!(Command::Alike(vec![(VolumeId(7), Epoch(2))]).encode().unwrap().as_ref(), [4, 20, 1, 7, 2]);
     let lose = Command::Lose { volume: VolumeId(7), epoch: Epoch(2), node: target };
     assert_eq!(lose.encode().unwrap().as_ref(), [&[4, 21, 7, 2, 16][..], &[9; 16]].concat());
-    assert_eq!(Command::decode(&[5, 0]), Err(DecodeError::NewerVersion(5)));
+    assert_eq!(Command::decode(&[6, 0]), Err(DecodeError::NewerVersion(6)));
     assert_eq!(Command::decode(&[0, 0]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[1, 4, 7, 0xac, 2, 2, 0]), Err(DecodeError::Malformed));
@@ -284,7 +284,7 @@ fn a_snapshot_of_a_newer_master_is_not_taken_for_damage() {
     *shared.state.write() = populated();
     machine.snapshot(dir.path()).unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[8] += 3;
+    bytes[8] += 4;
     std::fs::write(&path, bytes).unwrap();
     let said = refusal(machine.install(dir.path(), bytes::Bytes::new()));
     assert!(said.contains("use the newer program"), "{said}");

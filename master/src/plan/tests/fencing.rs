@@ -128,6 +128,8 @@ impl Model {
             sequence: 1,
             partial: false,
             instance: None,
+            tiering: None,
+            cleaned: Vec::new(),
         };
         let _ = self.live.hear(session, report, self.now);
     }

@@ -108,7 +108,7 @@ impl Sim {
                     let incomplete = spoilt.is_some();
                     volumes.insert(VOLUME, VolumeReport { epoch, incomplete, ..holding(held) });
                 }
-                Down::FullReport | Down::Acknowledge { .. } => {}
+                Down::FullReport | Down::Acknowledge { .. } | Down::Release { .. } | Down::Purge { .. } => {}
             }
         }
     }

@@ -74,6 +74,7 @@ fn fresh(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeReport {
         scrubbed_ms: 0,
         names: None,
         names_since: Duration::ZERO,
+        tiering: Default::default(),
     }
 }
 
@@ -125,6 +126,8 @@ impl World {
             sequence: 1,
             partial: false,
             instance: None,
+            tiering: None,
+            cleaned: Vec::new(),
         };
         assert_eq!(self.live.hear(server.session, report, self.now), Heard::Known);
     }
@@ -179,7 +182,7 @@ impl World {
                     let may_go = |v: &VolumeReport| confirmed.iter().any(|c| c.gone && c.volume == v.id);
                     server.volumes.retain(|_, volume| volume.needles > 0 || !may_go(volume));
                 }
-                Down::FullReport | Down::Acknowledge { .. } => {}
+                Down::FullReport | Down::Acknowledge { .. } | Down::Release { .. } | Down::Purge { .. } => {}
                 Down::Fill { volume, epoch, class, .. } => {
                     let (state, needles) = (VolumeState::Sealed, u64::from(self.is_written));
                     let report = VolumeReport { state, needles, ..fresh(volume, epoch, class) };
@@ -462,6 +465,8 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, heard: usize) -> Vec<
             sequence: 1,
             partial: at + 1 < parts,
             instance: None,
+            tiering: None,
+            cleaned: Vec::new(),
         };
         answers.push(world.live.hear(session, report, world.now));
     }

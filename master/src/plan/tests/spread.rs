@@ -289,6 +289,8 @@ fn two_runs_with_one_id_are_told_apart_and_a_restart_is_not_refused() {
             sequence: 2,
             partial: false,
             instance: Some(instance),
+            tiering: None,
+            cleaned: Vec::new(),
         };
         let session = server.session;
         world.live.hear(session, report, now)

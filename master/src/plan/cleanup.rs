@@ -1,0 +1,79 @@
+//! Orders the deletion of what moves have left behind: the replicas of former members, and then their objects.
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind};
+
+use super::decide::has_sealed;
+use super::moves::is_in;
+use super::{Plan, View};
+use crate::live::Down;
+use crate::state::{Command, MoveStep, Pending};
+
+pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
+    for (&(id, node), &Pending { epoch, .. }) in &view.state.moves.releases {
+        let volume = view.state.volumes.get(&id);
+        let has_rejoined = volume.is_some_and(|volume| volume.has_member(node));
+        if has_rejoined
+            || view.live.has_cleaned(node, Cleanup { kind: CleanupKind::Release, volume: id, epoch })
+        {
+            plan.commands.push(Command::Move { volume: id, step: MoveStep::Released { node, epoch } });
+        } else if release_obstacle(view, id, node).is_none() && view.live.due(node, id, epoch, view.now) {
+            let members = volume.map(|volume| view.state.peers(volume));
+            plan.down.push((node, Down::Release { volume: id, epoch, members }));
+        }
+    }
+    for (&id, &Pending { epoch, .. }) in &view.state.moves.purges {
+        let done = Cleanup { kind: CleanupKind::Purge, volume: id, epoch };
+        if view.live.nodes().any(|(node, _)| view.live.has_cleaned(node, done)) {
+            plan.commands.push(Command::Move { volume: id, step: MoveStep::Purged { epoch } });
+        } else if let Ok(node) = purger(view, id)
+            && view.live.is_purge_due(node, id, view.now)
+        {
+            plan.down.push((node, Down::Purge { volume: id, epoch }));
+        }
+    }
+}
+
+/// Why a former member must keep its replica for now.
+pub(super) fn release_obstacle(view: &View<'_>, id: VolumeId, node: NodeId) -> Option<&'static str> {
+    if !view.live.speaks(node, view.now) {
+        return Some("the server does not respond; start it, or run `hay cluster forget-server`");
+    }
+    members_obstacle(view, id)
+}
+
+/// Old data may be all that is left of a volume whose members are not all healthy.
+fn members_obstacle(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
+    let Some(volume) = view.state.volumes.get(&id) else { return None };
+    let is_healthy = |node: NodeId| {
+        view.live.report(node, id, view.now).is_some_and(|report| {
+            let has_objects = report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.problem.is_none());
+            has_sealed(report, volume.epoch)
+                && !report.is_unfit()
+                && has_objects
+                && !view.is_set_back(node, id)
+        })
+    };
+    let mut replicas = volume.members.iter().filter(|member| member.part.is_copy());
+    let is_safe = !view.state.mixed.contains(&id) && replicas.all(|member| is_healthy(member.node));
+    (!is_safe).then_some("old data is kept until all replicas of the volume are healthy")
+}
+
+/// The server that deletes a volume's objects, or why they must stay for now.
+pub(super) fn purger(view: &View<'_>, id: VolumeId) -> Result<NodeId, &'static str> {
+    let mut servers = view.state.nodes.keys().copied().filter(|node| is_in(view, *node, BUCKET_LABEL));
+    let is_pending = |node: NodeId| view.state.moves.releases.contains_key(&(id, node));
+    // After a loss of the masters, a file that is not in the map may be another volume with this id.
+    let is_unknown = |node: NodeId| !view.state.passed_over.is_empty() && view.live.holds(node, id);
+    if servers.clone().any(|node| is_pending(node) || is_unknown(node)) {
+        return Err("objects are kept while a server still has their index");
+    }
+    if let Some(obstacle) = members_obstacle(view, id) {
+        return Err(obstacle);
+    }
+    let works = |node: &NodeId| {
+        view.live.stands(*node, view.now)
+            && view.live.tiering(*node).is_some_and(|t| t.bucket_problem.is_none())
+    };
+    servers.find(works).ok_or("no server can reach the bucket; see `hay tier status`")
+}

@@ -1,0 +1,147 @@
+//! The totals and problems of each tier.
+
+use std::collections::BTreeMap;
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::tiers::{ServerTiering, Tier, TierStatus, TierUsage};
+
+use super::View;
+use crate::limits::STATUS_VOLUMES_MAX;
+
+pub fn tier_status(view: &View<'_>) -> TierStatus {
+    let reporting = |node: &NodeId| view.live.speaks(*node, view.now);
+    let tierings =
+        || view.state.nodes.keys().copied().filter(reporting).filter_map(|node| view.live.tiering(node));
+    let total = |of: fn(&ServerTiering) -> u64| tierings().map(of).sum::<u64>();
+    let mut tiers: Vec<TierUsage> = Tier::ALL.into_iter().filter_map(|tier| usage(view, tier)).collect();
+    if let Some(hot) = tiers.iter_mut().find(|usage| usage.tier == Tier::Hot) {
+        hot.reads += total(|tiering| tiering.promoted_reads);
+    }
+    let reads = tiers.iter().map(|usage| usage.reads).sum::<u64>().max(1);
+    tiers.iter_mut().for_each(|usage| usage.read_share = usage.reads as f64 / reads as f64);
+    let mut problems = bucket_problems(view);
+    problems.extend(view.live.moves.version_problem.clone());
+    problems.extend(full_directories(view));
+    problems.extend(without_promotion(view));
+    TierStatus {
+        automatic: view.tiering().is_some(),
+        tiers,
+        jobs: count(view.state.moves.jobs.len()),
+        moved_bytes: total(|tiering| tiering.moved_bytes),
+        bucket_requests: total(|tiering| tiering.bucket_requests),
+        problems,
+    }
+}
+
+fn count(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+fn servers<'a>(view: &'a View<'_>, tier: Tier) -> impl Iterator<Item = NodeId> + 'a {
+    let nodes = view.state.nodes.iter().filter(move |(_, info)| Tier::of_label(&info.tier) == Some(tier));
+    nodes.map(|(node, _)| *node)
+}
+
+/// The totals over a tier's reporting servers. `None` if the tier has no servers.
+fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
+    servers(view, tier).next()?;
+    let in_tier = view.state.spreads().filter(|(spread, _)| Tier::of_label(&spread.tier) == Some(tier));
+    let volumes = count(in_tier.map(|(_, volumes)| volumes).sum());
+    let mut usage = TierUsage {
+        tier,
+        servers: 0,
+        volumes,
+        capacity_bytes: None,
+        used_bytes: 0,
+        promoted_bytes: 0,
+        reads: 0,
+        read_share: 0.0,
+    };
+    // All replicas of a volume share its objects.
+    let mut objects: BTreeMap<VolumeId, u64> = BTreeMap::new();
+    for node in servers(view, tier).filter(|node| view.live.speaks(*node, view.now)) {
+        let Some(known) = view.live.node(node) else { continue };
+        let tiering = known.tiering.clone().unwrap_or_default();
+        usage.reads += tiering.reads;
+        usage.servers += u32::from(!tiering.draining);
+        if view.state.is_bucket_server(node) {
+            let stored = known
+                .volumes
+                .all()
+                .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.stored_bytes)));
+            objects.extend(stored);
+            continue;
+        }
+        usage.promoted_bytes += tiering.promoted_bytes;
+        usage.used_bytes +=
+            tiering.promoted_bytes + known.volumes.all().map(|report| report.size_bytes).sum::<u64>();
+        if !tiering.draining {
+            *usage.capacity_bytes.get_or_insert(0) += known.total_bytes + tiering.promoted_capacity_bytes;
+        }
+    }
+    usage.used_bytes += objects.values().sum::<u64>();
+    Some(usage)
+}
+
+/// Failures of the bucket, and objects that are missing or altered.
+pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
+    let (mut problems, mut volumes) = (Vec::new(), BTreeMap::new());
+    for (node, known) in view
+        .live
+        .nodes()
+        .filter(|(node, _)| view.state.is_bucket_server(*node) && view.live.speaks(*node, view.now))
+    {
+        if let Some(problem) = known.tiering.as_ref().and_then(|tiering| tiering.bucket_problem.as_ref()) {
+            problems.push(format!("the cold tier fails on {}: {problem}", view.state.peer(node).address));
+        }
+        volumes.extend(
+            known
+                .volumes
+                .all()
+                .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.problem.as_ref()?))),
+        );
+    }
+    let shown = volumes.iter().take(STATUS_VOLUMES_MAX);
+    problems.extend(shown.map(|(id, problem)| {
+        format!("cold volume {id}: {problem}; restore the object, then run `hay volume verify {id}`")
+    }));
+    if volumes.len() > STATUS_VOLUMES_MAX {
+        problems.push(format!(
+            "{} more cold volumes have missing or altered objects",
+            volumes.len() - STATUS_VOLUMES_MAX
+        ));
+    }
+    problems
+}
+
+/// Directories that should be demoting volumes and are not.
+fn full_directories<'a>(view: &'a View<'_>) -> impl Iterator<Item = String> + 'a {
+    let is_relieved = |node: NodeId| {
+        let volumes = view.state.moves.jobs.keys().filter_map(|id| view.state.volumes.get(id));
+        view.state.moves.releases.keys().any(|(_, former)| *former == node)
+            || volumes.into_iter().any(|volume| volume.has_member(node))
+    };
+    let stuck = view
+        .live
+        .moves
+        .pressured
+        .iter()
+        .filter(move |node| !is_relieved(**node) && view.state.held_count(**node) > 0);
+    stuck.map(|node| {
+        let address = view.state.peer(*node).address;
+        format!("the directory of {address} is nearly full and no volume is leaving it; add space to a slower tier, or repair its volumes")
+    })
+}
+
+fn without_promotion(view: &View<'_>) -> Option<String> {
+    let promotes = |node: NodeId| {
+        let has_cache =
+            |hot: NodeId| view.live.tiering(hot).is_some_and(|tiering| tiering.promoted_capacity_bytes > 0);
+        servers(view, Tier::Hot).any(|hot| has_cache(hot) && view.live.share_process(hot, node))
+    };
+    let slower = servers(view, Tier::Warm).chain(servers(view, Tier::Cold));
+    let count = slower.filter(|node| view.live.speaks(*node, view.now) && !promotes(*node)).count();
+    (count > 0 && view.tiering().is_some_and(|policy| policy.promote_reads > 0)).then(|| {
+        format!("{count} warm or cold directories are in a process without space for promoted copies, so only whole volumes move up from them")
+    })
+}
