@@ -188,7 +188,11 @@ impl Heartbeat {
         self.told.refused.send_if_modified(|refused| refused.take().is_some());
         self.told.heard.send_replace(Some(self.clock.monotonic()));
         let order = match command {
-            Command::Acknowledge => return Ok(false),
+            Command::Acknowledge(settings) => {
+                self.replication.tiers.configure(settings);
+                return Ok(false);
+            }
+            Command::CleanUp(order) => Order::CleanUp(order),
             Command::Unknown => {
                 tracing::warn!(
                     "the masters are newer and ask for something that this server does not know: upgrade it"
@@ -240,6 +244,7 @@ impl Heartbeat {
             parts.map(|(n, part)| self.message(full && n == 0, part, digest)).collect();
         if let Some(last) = reports.last_mut() {
             last.removed = removed;
+            last.cleaned = self.replication.take_cleaned();
         }
         reports
     }
@@ -261,6 +266,8 @@ impl Heartbeat {
             digest,
             sequence: self.sequence,
             instance: self.instance,
+            tiering: self.replication.tiers.report(),
+            cleaned: Vec::new(),
         }
     }
 

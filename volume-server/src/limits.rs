@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{KIB, MIB, NEEDLE_BYTES_MAX, VOLUME_ROOM_BYTES};
+use hay_common::limits::{KIB, MIB, NEEDLE_BYTES_MAX};
 
 // ---- volumes ----
 
@@ -89,12 +89,38 @@ pub const LIST_PAGE_TIME: Duration = Duration::from_secs(2);
 pub const FILL_BATCH_ITEMS: usize = 64;
 /// Concurrent fills per server. Further ones are skipped until the masters repeat the command.
 pub const FILLS_AT_ONCE: usize = 1;
-/// Free space above the reserve that a running fill leaves for writers. A fill starts only if it would leave
-/// [`VOLUME_ROOM_BYTES`], because writes continue meanwhile.
-pub const FILL_ROOM_LEFT_BYTES: u64 = VOLUME_ROOM_BYTES / 2;
 /// The rate limit of a server's fills.
 pub const FILL_BYTES_PER_S: u64 = 64 * MIB as u64;
 /// The maximum retry delay of a failed fill. The delay starts at `HEARTBEAT_COMMAND_AGAIN` and doubles.
 pub const FILL_AGAIN_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of unreadable needles that a fill tracks by name.
 pub const FILL_UNREAD_MAX: usize = 10_000;
+
+// ---- tiers ----
+
+/// An object is uploaded once its needles reach this size. Tests use small ones, to get several.
+pub const OBJECT_BYTES: usize = if cfg!(test) { 64 * KIB } else { 16 * MIB };
+/// An object is also uploaded once it has this many needles.
+pub const OBJECT_NEEDLES_MAX: usize = 32 * 1_024;
+/// Maximum size of one request that fetches several neighbouring needles from an object.
+pub const FETCH_BYTES_MAX: u64 = 8 * MIB as u64;
+/// Needles that are at most this far apart in an object are fetched in one request.
+pub const FETCH_GAP_BYTES_MAX: u64 = 64 * KIB as u64;
+/// Memory budget for reads from the bucket, and separately for reads of promoted copies.
+pub const TIER_READS_BYTES_MAX: usize = 64 * MIB;
+/// Interval between probes while the bucket is failing.
+pub const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(2);
+/// Interval at which the stubs of an unchanged volume are compared with the bucket's listing.
+pub const BUCKET_AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// Interval at which changed volume heat is written to disk.
+pub const HEAT_SAVE_EVERY: Duration = Duration::from_secs(60);
+/// Number of segment files of a full cache of promoted copies.
+pub const PROMOTED_SEGMENTS: u64 = 32;
+/// A segment of promoted copies is evicted at this age, which removes the bytes of deleted needles.
+pub const PROMOTED_SEGMENT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum needles waiting to be promoted. Further ones are skipped until they are read again.
+pub const PROMOTIONS_WAITING_MAX: usize = 1_024;
+/// A waiting promotion keeps data up to this size in memory. Larger needles are read again.
+pub const PROMOTION_HELD_BYTES_MAX: usize = 32 * KIB;
+/// Maximum counters in the sketch of needle heat, of two bytes each.
+pub const SKETCH_COUNTERS_MAX: usize = 1 << 24;

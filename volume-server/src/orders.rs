@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
-use crate::replicate::{Confirmation, Fill, Member, Replication};
+use crate::replicate::{CleanupOrder, Confirmation, Fill, Member, Replication};
 use crate::server::stopping;
 use crate::store::StoreError;
 
@@ -30,6 +30,8 @@ pub(crate) enum Order {
     },
     /// The queue only starts a fill. It takes long, so it runs as a separate task.
     Fill(Fill),
+    /// Also runs as a separate task. It passes through the queue so that it cannot overtake a fill.
+    CleanUp(CleanupOrder),
     Confirm(Vec<Confirmation>),
     /// Retries the confirmations that failed.
     Again,
@@ -162,6 +164,7 @@ impl Orders {
             Order::Seal { volume, epoch } => (volume, "seal", self.replication.store().seal(volume, epoch)),
             Order::Fill(fill) if !self.replication.is_fill_due(&fill) => return,
             Order::Fill(fill) => return self.replication.fill(fill, stopped),
+            Order::CleanUp(order) => return self.replication.clean_up(order, stopped),
             Order::Confirm(confirmations) => {
                 return confirmations.into_iter().for_each(|said| self.confirm(stream, said));
             }
@@ -222,7 +225,16 @@ mod tests {
         let store = Arc::new(try_open(config(dir.path()), Arc::new(disk.clone())).unwrap());
         store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
         let (_hears, heard) = watch::channel(None);
-        let replication = Replication::new(store.clone(), Peers::new(None), SystemClock::shared(), heard);
+        let random = hay_common::random::SeededRandom::shared(1);
+        let tiers = crate::tiers::Tiers::open(
+            Default::default(),
+            "hot",
+            store.clone(),
+            SystemClock::shared(),
+            random,
+        );
+        let replication =
+            Replication::new(store.clone(), tiers, Peers::new(None), SystemClock::shared(), heard);
         let orders = Orders::new(replication);
         let (_stop, stopped) = watch::channel(false);
         tokio::spawn(orders.clone().run(stopped));

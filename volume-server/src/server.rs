@@ -10,6 +10,7 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
 use hay_common::limits::{FREE_SPACE_CHECK, HEARTBEAT_TIMEOUT};
 use hay_common::random::SharedRandom;
+use hay_common::tiers::Tier;
 use hay_proto::rpc::DynMaster;
 use hay_proto::rpc::credential::PublicKey;
 use hay_proto::rpc::lease::LeaseVerifier;
@@ -25,6 +26,7 @@ use crate::limits::{
 use crate::orders::Orders;
 use crate::replicate::Replication;
 use crate::store::{Store, StoreConfig, StoreError};
+use crate::tiers::{TierRole, Tiers};
 
 /// The configuration of a volume server.
 #[derive(Debug, Clone)]
@@ -70,6 +72,7 @@ pub struct VolumeServer {
     pub(crate) store: Arc<Store>,
     pub(crate) replication: Arc<Replication>,
     chores: Arc<Chores>,
+    pub(crate) tiers: Arc<Tiers>,
     pub(crate) leases: LeaseVerifier,
     pub(crate) clock: SharedClock,
     /// Memory budget for append streams from writers.
@@ -99,21 +102,44 @@ impl VolumeServer {
         config: VolumeServerConfig,
         deps: Deps,
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
-        // Box the future so that its code is compiled once, in this crate, instead of in every caller.
-        Box::pin(Self::open(config, deps))
+        Self::start_in_tier(config, deps, TierRole::default())
     }
 
-    async fn open(config: VolumeServerConfig, deps: Deps) -> Result<Arc<Self>, StartError> {
+    /// Like [`VolumeServer::start`], for one of several directories of a process.
+    pub fn start_in_tier(
+        config: VolumeServerConfig,
+        deps: Deps,
+        role: TierRole,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        // Box the future so that its code is compiled once, in this crate, instead of in every caller.
+        Box::pin(Self::open(config, deps, role))
+    }
+
+    async fn open(
+        mut config: VolumeServerConfig,
+        deps: Deps,
+        role: TierRole,
+    ) -> Result<Arc<Self>, StartError> {
+        if role.configured {
+            let tier =
+                if role.draining { "retired" } else { Tier::of_label(&config.tier).map_or("", Tier::name) };
+            config.store.gauge_labels.push(metrics::Label::new("tier", tier));
+        }
         let Deps { disk, clock, random, lease_key, master, peers } = deps;
         let (own_clock, own_random, store_config) = (clock.clone(), random.clone(), config.store.clone());
         let (cluster, on) = (config.store.cluster, disk.clone());
-        let opening = move || Store::open(store_config, disk, own_clock, own_random);
-        let store = hay_blocking::blocking(on.as_ref(), opening).await.map_err(|_| StartError::Thread)?;
-        let store = Arc::new(store.map_err(StartError::Store)?);
+        let label = config.tier.clone();
+        let opening = move || {
+            let store = Arc::new(Store::open(store_config, disk, own_clock.clone(), own_random.clone())?);
+            Ok((Tiers::open(role, &label, store.clone(), own_clock, own_random), store))
+        };
+        let opened = hay_blocking::blocking(on.as_ref(), opening).await.map_err(|_| StartError::Thread)?;
+        let (tiers, store) = opened.map_err(StartError::Store)?;
         let (stop, stopped) = watch::channel(false);
         let (hears, heard) = watch::channel(None);
         let (refuses, refused) = watch::channel(None);
-        let replication = Replication::new(store.clone(), peers(store.node()), clock.clone(), heard.clone());
+        let replication =
+            Replication::new(store.clone(), tiers.clone(), peers(store.node()), clock.clone(), heard.clone());
         let told = Told { heard: hears, refused: refuses };
         let chores = Chores::new(replication.clone(), clock.clone(), &config.store);
         let orders = Orders::new(replication.clone());
@@ -125,6 +151,7 @@ impl VolumeServer {
             spawn(&ends, heartbeat.run(master, stopped.clone())),
             spawn(&ends, orders.run(stopped.clone())),
             spawn(&ends, repeat(FREE_SPACE_CHECK, store.clone(), stopped.clone(), Store::refresh_space)),
+            spawn(&ends, tiers.clone().run(stopped.clone())),
             spawn(&ends, chores.clone().run(stopped.clone())),
             spawn(&ends, repeat(STORE_FIGURES_EVERY, store.clone(), stopped, Store::tell_figures)),
         ];
@@ -132,6 +159,7 @@ impl VolumeServer {
             store,
             replication,
             chores,
+            tiers,
             leases: LeaseVerifier::new(cluster, lease_key),
             clock,
             append_budget: Arc::new(Semaphore::new(APPEND_STREAMS_BYTES_MAX)),
@@ -162,6 +190,15 @@ impl VolumeServer {
 
     /// The readiness check. The error describes why the server is not ready.
     pub fn ready(&self) -> Result<(), String> {
+        self.ready_to_read()?;
+        if !self.store.has_room() {
+            return Err("the disk is full up to its reserve".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Like [`VolumeServer::ready`], but a full disk does not count.
+    pub fn ready_to_read(&self) -> Result<(), String> {
         if *self.ended.borrow() {
             return Err("a task of this server has ended".to_owned());
         }
@@ -172,9 +209,6 @@ impl VolumeServer {
         let ago = self.clock.monotonic().saturating_sub(heard);
         if ago > HEARTBEAT_TIMEOUT {
             return Err(format!("no master has answered for {} s", ago.as_secs()));
-        }
-        if !self.store.has_room() {
-            return Err("the disk is full up to its reserve".to_owned());
         }
         Ok(())
     }

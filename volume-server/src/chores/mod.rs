@@ -204,8 +204,9 @@ impl Chores {
         let wall_ms = self.clock.wall_ms();
         let damaged: u32 = infos.iter().map(|info| info.damaged_needles).sum();
         let unread = infos.iter().filter(|info| due::is_unread(info, &self.rules, wall_ms)).count();
-        metrics::gauge!("hay_volume_damaged_needles").set(f64::from(damaged));
-        metrics::gauge!("hay_volume_unread_volumes").set(unread as f64);
+        let labels = &self.replication.store().config().gauge_labels;
+        metrics::gauge!("hay_volume_damaged_needles", labels.clone()).set(f64::from(damaged));
+        metrics::gauge!("hay_volume_unread_volumes", labels.clone()).set(unread as f64);
         let mut ledger = self.ledger.lock();
         ledger.keep(|id| infos.binary_search_by_key(&id, |info| info.id).is_ok());
         due::next(&infos, &ledger, &self.rules, self.clock.monotonic(), wall_ms)

@@ -34,6 +34,7 @@ fn info(id: u32, garbage_bytes: u64) -> VolumeInfo {
         failed_replica: None,
         fill_problem: None,
         fill_failures: 0,
+        tiering: Default::default(),
     }
 }
 

@@ -5,7 +5,7 @@ use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{APPEND_UNARY_BYTES_MAX, LIST_NEEDLES_PAGE_MAX};
-use hay_needle::Sums;
+use hay_needle::{STUB_CODEC, Sums};
 use hay_proto::convert::WireId;
 use hay_proto::rpc::{DynVolume, alone, to_failure};
 use hay_proto::v1;
@@ -13,6 +13,13 @@ use tonic::Request;
 
 /// A needle's key, cookie and data length.
 pub(crate) type Name = (NeedleKey, Cookie, u32);
+
+/// What a source returns for a needle whose data is in the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Data,
+    Stub,
+}
 
 /// A listing cursor: the offset of the next page, and the source's incarnation to which it refers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +67,14 @@ pub(crate) async fn list(source: &DynVolume, volume: VolumeId, from: Option<Plac
     Ok(Page { names, next, incomplete: reply.incomplete })
 }
 
-fn item(volume: VolumeId, (key, cookie, _): Name) -> v1::ReadItem {
+/// Whether a sealed, confirmed replica may be missing needles. Fails for any other replica.
+pub(crate) async fn is_incomplete(source: &DynVolume, volume: VolumeId) -> Result<bool, Failure> {
+    let request = v1::ListNeedlesRequest { volume: volume.0, limit: 1, ..Default::default() };
+    let reply = source.list_needles(Request::new(request)).await;
+    Ok(reply.map_err(|status| to_failure(&status))?.into_inner().incomplete)
+}
+
+fn item((volume, form): (VolumeId, Form), (key, cookie, _): Name) -> v1::ReadItem {
     v1::ReadItem {
         volume: volume.0,
         key: key.to_wire(),
@@ -68,11 +82,17 @@ fn item(volume: VolumeId, (key, cookie, _): Name) -> v1::ReadItem {
         offset: 0,
         length: 0,
         checksum: true,
+        stub: form == Form::Stub,
+        ..Default::default()
     }
 }
 
 /// Reads one needle of any size.
-pub(crate) async fn read_one(source: &DynVolume, volume: VolumeId, name: Name) -> Result<Copied, Failure> {
+pub(crate) async fn read_one(
+    source: &DynVolume,
+    volume: (VolumeId, Form),
+    name: Name,
+) -> Result<Copied, Failure> {
     if name.2 as usize > APPEND_UNARY_BYTES_MAX {
         return read_large(source, volume, name).await;
     }
@@ -83,7 +103,7 @@ pub(crate) async fn read_one(source: &DynVolume, volume: VolumeId, name: Name) -
 /// Reads small needles in one call. Each succeeds or fails independently.
 pub(crate) async fn read_small(
     source: &DynVolume,
-    volume: VolumeId,
+    volume: (VolumeId, Form),
     names: &[Name],
 ) -> Result<Vec<Result<Copied, Failure>>, Failure> {
     let items = names.iter().map(|name| item(volume, *name)).collect();
@@ -105,7 +125,11 @@ pub(crate) async fn read_small(
 }
 
 /// Reads a large needle as a stream.
-pub(crate) async fn read_large(source: &DynVolume, volume: VolumeId, name: Name) -> Result<Copied, Failure> {
+pub(crate) async fn read_large(
+    source: &DynVolume,
+    volume: (VolumeId, Form),
+    name: Name,
+) -> Result<Copied, Failure> {
     let reply = source.read(Request::new(item(volume, name))).await.map_err(|status| to_failure(&status))?;
     let (mut stream, mut parts, mut codec) = (reply.into_inner(), Vec::new(), 0);
     while let Some(part) = stream.next().await {
@@ -125,7 +149,8 @@ fn check(data: &Bytes, sum: Option<u32>) -> Result<(), Failure> {
 }
 
 fn whole(name: Name, codec: u32, parts: Vec<Bytes>) -> Result<Copied, Failure> {
-    if parts.iter().map(Bytes::len).sum::<usize>() != name.2 as usize {
+    // A listing has the length of the data, not of its stub.
+    if codec != u32::from(STUB_CODEC) && parts.iter().map(Bytes::len).sum::<usize>() != name.2 as usize {
         return Err(Failure::new(ErrorCode::Unavailable, "a needle arrived with another length than listed"));
     }
     let sums = Sums::of(parts.iter().map(|part| &part[..]));

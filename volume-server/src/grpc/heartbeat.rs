@@ -7,6 +7,7 @@ use hay_common::error::Failure;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::SizeClass;
+use hay_common::tiers::{Cleanup, CleanupKind, Heat, HeatSettings, ServerTiering};
 use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
 use hay_proto::rpc::{DynMaster, in_process, to_failure};
 use hay_proto::v1::{self, heartbeat_command::Command as Wire};
@@ -15,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
 use crate::replicate::standing::Part;
-use crate::replicate::{Confirmation, Fill, Member};
+use crate::replicate::{CleanupOrder, Confirmation, Fill, Member};
 use crate::store::VolumeInfo;
 
 /// A volume server's status report to the masters.
@@ -35,6 +36,8 @@ pub(crate) struct Report {
     pub digest: u64,
     pub sequence: u64,
     pub instance: u128,
+    pub tiering: ServerTiering,
+    pub cleaned: Vec<Cleanup>,
 }
 
 /// A command from a master.
@@ -43,7 +46,8 @@ pub(crate) enum Command {
     Create { volume: VolumeId, epoch: Epoch, class: SizeClass, members: Vec<Member> },
     Seal { volume: VolumeId, epoch: Epoch },
     FullReport,
-    Acknowledge,
+    Acknowledge(Option<HeatSettings>),
+    CleanUp(CleanupOrder),
     Confirm(Vec<Confirmation>),
     Fill(Fill),
     Unknown,
@@ -76,6 +80,8 @@ fn to_wire(report: Report) -> v1::HeartbeatReport {
         sequence: report.sequence,
         instance: Bytes::copy_from_slice(&report.instance.to_be_bytes()),
         free_space_reserve_bytes: Some(report.reserve_bytes),
+        tiering: Some(report.tiering.into()),
+        cleaned: report.cleaned.into_iter().map(Into::into).collect(),
     }
 }
 
@@ -100,6 +106,8 @@ pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
         first_damaged: info.first_damaged.unwrap_or(0),
         scrubbed_ms: info.scrubbed_ms,
         names: info.names,
+        heat: Some(info.tiering.heat).filter(Heat::is_known).map(Into::into),
+        bucket: info.tiering.bucket.map(Into::into),
     }
 }
 
@@ -115,7 +123,23 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
         },
         Wire::Seal(seal) => Command::Seal { volume: VolumeId(seal.volume), epoch: Epoch(seal.epoch) },
         Wire::FullReport(_) => Command::FullReport,
-        Wire::Acknowledge(_) => Command::Acknowledge,
+        Wire::Acknowledge(heard) => Command::Acknowledge(heard.heat_settings.map(Into::into)),
+        Wire::Release(release) => Command::CleanUp(CleanupOrder {
+            cleanup: Cleanup {
+                kind: CleanupKind::Release,
+                volume: VolumeId(release.volume),
+                epoch: Epoch(release.epoch),
+            },
+            members: Some(members(release.members)?).filter(|_| !release.dropped),
+        }),
+        Wire::Purge(purge) => Command::CleanUp(CleanupOrder {
+            cleanup: Cleanup {
+                kind: CleanupKind::Purge,
+                volume: VolumeId(purge.volume),
+                epoch: Epoch(purge.epoch),
+            },
+            members: None,
+        }),
         Wire::Confirm(confirm) => {
             Command::Confirm(confirm.volumes.into_iter().map(confirmation).collect::<Result<_, _>>()?)
         }
@@ -127,6 +151,7 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
             members: members(fill.members)?,
             size_bytes: fill.size_bytes,
             mixed: fill.mixed,
+            move_options: fill.move_options.map(Into::into),
         }),
     })
 }

@@ -2,6 +2,7 @@
 
 mod append;
 mod chore;
+mod cold_read;
 pub(crate) mod copy;
 mod delete;
 pub(crate) mod failure;
@@ -12,7 +13,7 @@ pub(crate) mod replicate;
 use bytes::Bytes;
 use hay_common::model::Durability;
 use hay_proto::convert::WireId;
-use hay_proto::rpc::{BoxStream, to_status};
+use hay_proto::rpc::{BoxStream, Peer, Role, to_status};
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{self, ReadPart};
 use tonic::{Request, Response, Status, Streaming};
@@ -43,12 +44,16 @@ impl Volume for VolumeServer {
         &self,
         request: Request<v1::ReadBatchRequest>,
     ) -> Result<Response<v1::ReadBatchReply>, Status> {
-        let results = self.read_items(request.into_inner().items).await.map_err(to_status)?;
+        let is_client = is_from_gateway(&request);
+        let results = self.read_items(request.into_inner().items, is_client).await.map_err(to_status)?;
         Ok(Response::new(v1::ReadBatchReply { results }))
     }
 
     async fn read(&self, request: Request<v1::ReadItem>) -> Result<Response<Self::ReadStream>, Status> {
-        self.read_stream(request.get_ref()).await.map(Response::new).map_err(to_status)
+        self.read_stream(request.get_ref(), is_from_gateway(&request))
+            .await
+            .map(Response::new)
+            .map_err(to_status)
     }
 
     async fn replicate_batch(
@@ -116,6 +121,11 @@ impl Volume for VolumeServer {
             not_ready_reason: ready.err().unwrap_or_default(),
         }))
     }
+}
+
+/// Only the reads of gateways are those of clients. Copies and checks leave no heat.
+fn is_from_gateway<T>(request: &Request<T>) -> bool {
+    request.extensions().get::<Peer>().is_some_and(|peer| peer.role == Role::Gateway)
 }
 
 fn append_results(results: Vec<Result<(), hay_common::error::Failure>>) -> Vec<v1::AppendResult> {

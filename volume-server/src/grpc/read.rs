@@ -8,6 +8,7 @@ use futures::stream::{self, StreamExt};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX};
+use hay_common::tiers::Tier;
 use hay_proto::convert::WireId;
 use hay_proto::rpc::{BoxStream, to_status};
 use hay_proto::v1;
@@ -17,7 +18,8 @@ use super::failure;
 use crate::limits::{READ_BATCHES_BYTES_MAX, READ_PART_BYTES};
 use crate::replicate::Replication;
 use crate::server::VolumeServer;
-use crate::store::{Located, NeedleParts, ReadError, Span, Store};
+use crate::store::{Located, Needle, NeedleParts, ReadError, Span, Store};
+use crate::tiers::NeedleId;
 
 /// The number of concurrent reads per batch.
 const READS_AT_ONCE: usize = 8;
@@ -27,26 +29,38 @@ const READS_AT_ONCE: usize = 8;
 const _: () = assert!(4 * RPC_MESSAGE_BYTES_MAX <= READ_BATCHES_BYTES_MAX);
 
 /// A parsed `ReadItem`.
-struct Wanted {
-    volume: VolumeId,
-    key: NeedleKey,
-    cookie: Cookie,
-    span: Span,
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    pub id: NeedleId,
+    pub span: Span,
     checksum: bool,
+    /// `None` unless a client is reading.
+    pub weight: Option<u32>,
+    /// Return a stub as it is.
+    pub stub: bool,
+    /// Return only the tier that would serve the read.
+    pub locate: bool,
 }
 
 impl Wanted {
-    fn new(item: &v1::ReadItem) -> Result<Self, Failure> {
+    pub fn new(item: &v1::ReadItem, is_client: bool) -> Result<Self, Failure> {
+        let key = NeedleKey::from_wire("read_item.key", &item.key)?;
         Ok(Self {
-            volume: VolumeId(item.volume),
-            key: NeedleKey::from_wire("read_item.key", &item.key)?,
-            cookie: Cookie(item.cookie),
+            id: NeedleId { volume: VolumeId(item.volume), key, cookie: Cookie(item.cookie) },
+            weight: is_client.then(|| item.weight.unwrap_or(1)),
+            stub: item.stub,
+            locate: item.locate,
             span: match item.length {
                 0 => Span::From(item.offset),
                 length => Span::Exact(item.offset, length),
             },
             checksum: item.checksum,
         })
+    }
+
+    pub fn result(&self, needle: Needle) -> v1::ReadResult {
+        let crc32c = self.checksum.then(|| crc32c::crc32c(&needle.data));
+        v1::ReadResult { data: needle.data, codec: u32::from(needle.codec), crc32c, ..Default::default() }
     }
 }
 
@@ -61,26 +75,33 @@ fn part(data: Bytes, codec: u8, checksum: bool) -> v1::ReadPart {
 
 impl VolumeServer {
     /// Looks up the needle in the index.
-    async fn locate(&self, wanted: &Wanted) -> Result<Located, Failure> {
-        let located = self.store.locate(wanted.volume, wanted.key, wanted.cookie).await;
+    pub(super) async fn locate(&self, wanted: &Wanted) -> Result<Located, Failure> {
+        let located = self.store.locate(wanted.id.volume, wanted.id.key, wanted.id.cookie).await;
         located.map_err(|error| self.refusal(error))
     }
 
-    fn refusal(&self, error: ReadError) -> Failure {
+    pub(super) fn refusal(&self, error: ReadError) -> Failure {
         refusal(&self.store, &self.replication, error)
     }
 
     /// Each item succeeds or fails independently.
-    pub(super) async fn read_items(&self, items: Vec<v1::ReadItem>) -> Result<Vec<v1::ReadResult>, Failure> {
+    pub(super) async fn read_items(
+        &self,
+        items: Vec<v1::ReadItem>,
+        is_client: bool,
+    ) -> Result<Vec<v1::ReadResult>, Failure> {
         if items.len() > RPC_BATCH_ITEMS_MAX {
             let text = format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
+        }
+        if let Some(cold) = &self.tiers.cold {
+            return Ok(Box::pin(self.read_cold_items(cold, &items, is_client)).await);
         }
         // The index overestimates lengths by up to a quarter, so the exact limit is enforced after reading.
         let mut room = 2 * RPC_MESSAGE_BYTES_MAX;
         let mut planned = Vec::with_capacity(items.len());
         for item in &items {
-            planned.push(plan(self, item, &mut room).await);
+            planned.push(plan(self, item, is_client, &mut room).await);
         }
         let held = planned.iter().flatten().map(Planned::held_bytes).sum::<usize>();
         let held = held.min(READ_BATCHES_BYTES_MAX);
@@ -110,17 +131,58 @@ impl VolumeServer {
     }
 
     async fn read_planned(&self, planned: Result<Planned, Failure>) -> Result<v1::ReadResult, Failure> {
-        let Planned { located, span, checksum } = planned?;
-        let needle = located.read(span).await.map_err(|error| self.refusal(error))?;
-        let crc32c = checksum.then(|| crc32c::crc32c(&needle.data));
-        Ok(v1::ReadResult { data: needle.data, codec: u32::from(needle.codec), failure: None, crc32c })
+        let Planned { located, wanted } = planned?;
+        // Box the rare paths, because a future is as large as its largest state and gets moved.
+        if wanted.locate {
+            return Ok(Box::pin(self.serving_tier(&wanted)).await);
+        }
+        if let (Some(weight), Some(_)) = (wanted.weight, self.tiers.promoted())
+            && let Some(needle) = Box::pin(self.tiers.read_promoted(wanted.id, wanted.span, weight)).await
+        {
+            return Ok(wanted.result(needle));
+        }
+        let needle = located.read(wanted.span).await.map_err(|error| self.refusal(error))?;
+        self.count_read(&wanted, &needle);
+        Ok(wanted.result(needle))
     }
 
-    /// Streams a range in parts of at most 1 MiB, each verified before it is sent.
-    pub(super) async fn read_stream(&self, item: &v1::ReadItem) -> Result<BoxStream<v1::ReadPart>, Failure> {
-        let wanted = Wanted::new(item)?;
-        let (span, checksum) = (wanted.span, wanted.checksum);
-        let located = self.locate(&wanted).await?;
+    /// The reply to an item with `locate`.
+    pub(super) async fn serving_tier(&self, wanted: &Wanted) -> v1::ReadResult {
+        let tier = match self.tiers.promoted() {
+            Some(promoted) if promoted.length_max(wanted.id).await.is_some() => Tier::Hot,
+            _ => self.tiers.tier,
+        };
+        v1::ReadResult { tier: tier.name().to_owned(), ..Default::default() }
+    }
+
+    /// Counts a read that no promoted copy served.
+    pub(super) fn count_read(&self, wanted: &Wanted, needle: &Needle) {
+        if let Some(weight) = wanted.weight {
+            let whole = Some(needle).filter(|needle| needle.data.len() == needle.length as usize);
+            self.tiers.count_read(wanted.id, weight, (needle.data.len(), needle.length), whole);
+        }
+    }
+
+    /// Reads a stream's range from a promoted copy, if there is one.
+    async fn promoted_source(&self, wanted: &Wanted) -> Option<Source> {
+        let (weight, promoted) = (wanted.weight?, self.tiers.promoted()?);
+        let bytes = wanted.span.bytes_max(promoted.length_max(wanted.id).await?);
+        let permit = promoted.budget().clone().acquire_many_owned(bytes as u32).await.ok()?;
+        let needle = self.tiers.read_promoted(wanted.id, wanted.span, weight).await?;
+        Some(Source::Held { codec: needle.codec, data: paid(needle.data, permit) })
+    }
+
+    async fn source(&self, wanted: &Wanted) -> Result<Source, Failure> {
+        // The index comes first, so that a delete also hides the promoted copy.
+        let located = self.locate(wanted).await?;
+        if let Some(source) = Box::pin(self.promoted_source(wanted)).await {
+            return Ok(source);
+        }
+        if let Some(cold) = &self.tiers.cold {
+            let needle = Box::pin(self.read_cold(cold, wanted, located)).await?;
+            return Ok(Source::Held { codec: needle.codec, data: needle.data });
+        }
+        let span = wanted.span;
         // Readers may stall for minutes. While the budget lasts, a reader buffers its whole range, or one
         // large part of a long range. Other readers use small parts and are slower.
         let held = located.held_bytes(span) as u32;
@@ -128,13 +190,17 @@ impl VolumeServer {
             true => self.read_budget.clone().try_acquire_many_owned(held).ok(),
             false => None,
         };
-        let source = match permit {
+        Ok(match permit {
             Some(permit) => {
                 let needle = located.read(span).await.map_err(|error| self.refusal(error))?;
+                self.count_read(wanted, &needle);
                 Source::Held { codec: needle.codec, data: paid(needle.data, permit) }
             }
             None => {
                 let parts = located.parts(span).await.map_err(|error| self.refusal(error))?;
+                if let Some(weight) = wanted.weight {
+                    self.tiers.count_read(wanted.id, weight, (parts.wanted_bytes(), parts.length()), None);
+                }
                 let budget = self.read_budget.clone();
                 Source::Parts {
                     parts,
@@ -143,7 +209,17 @@ impl VolumeServer {
                     replication: self.replication.clone(),
                 }
             }
-        };
+        })
+    }
+
+    /// Streams a range in parts of at most 1 MiB, each verified before it is sent.
+    pub(super) async fn read_stream(
+        &self,
+        item: &v1::ReadItem,
+        is_client: bool,
+    ) -> Result<BoxStream<v1::ReadPart>, Failure> {
+        let wanted = Wanted::new(item, is_client)?;
+        let (source, checksum) = (self.source(&wanted).await?, wanted.checksum);
         let range = 0..source.len();
         if range.is_empty() {
             let empty = part(Bytes::new(), source.codec(), checksum);
@@ -193,7 +269,7 @@ impl AsRef<[u8]> for Held {
 }
 
 /// Attaches `permit` to `data`.
-fn paid(data: Bytes, mut permit: OwnedSemaphorePermit) -> Bytes {
+pub(super) fn paid(data: Bytes, mut permit: OwnedSemaphorePermit) -> Bytes {
     let held = permit.num_permits();
     // A range that is less than half of the bytes read has been copied out, so release the excess.
     if data.len() < held / 2 {
@@ -255,25 +331,29 @@ impl Source {
 /// A batch item that has been located and may fit in the reply.
 struct Planned {
     located: Located,
-    span: Span,
-    checksum: bool,
+    wanted: Wanted,
 }
 
 impl Planned {
     fn held_bytes(&self) -> usize {
-        self.located.held_bytes(self.span)
+        self.located.held_bytes(self.wanted.span)
     }
 }
 
-fn too_much() -> Failure {
+pub(super) fn too_much() -> Failure {
     let text = format!("the answer would be over {RPC_MESSAGE_BYTES_MAX} bytes: ask for less, or by Read");
     Failure::new(ErrorCode::TooLarge, text)
 }
 
 /// Locates an item using only the index, and subtracts its maximum reply size from `room`.
-async fn plan(server: &VolumeServer, item: &v1::ReadItem, room: &mut usize) -> Result<Planned, Failure> {
-    let wanted = Wanted::new(item)?;
+async fn plan(
+    server: &VolumeServer,
+    item: &v1::ReadItem,
+    is_client: bool,
+    room: &mut usize,
+) -> Result<Planned, Failure> {
+    let wanted = Wanted::new(item, is_client)?;
     let located = server.locate(&wanted).await?;
     *room = room.checked_sub(wanted.span.bytes_max(located.length_max())).ok_or_else(too_much)?;
-    Ok(Planned { located, span: wanted.span, checksum: wanted.checksum })
+    Ok(Planned { located, wanted })
 }

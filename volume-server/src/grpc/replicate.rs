@@ -198,7 +198,8 @@ impl VolumeServer {
             .blocking(move || store.names_and_ages(volume, (request.from, request.from_ms), limit))
             .await;
         let names = names.map_err(|_| Failure::new(ErrorCode::Internal, "listing needles did not end"))?;
-        let names = names.map_err(failure::read)?;
+        let mut names = names.map_err(failure::read)?;
+        self.set_data_lengths(volume, &mut names.names).await;
         let ages = names.stored_ms.into_iter();
         let needles = names.names.into_iter().zip(ages).map(|((key, cookie, length), stored_ms)| {
             v1::ListedNeedle { key: key.to_wire(), cookie: cookie.0, length, stored_ms }

@@ -11,17 +11,19 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{
-    APPEND_UNARY_BYTES_MAX, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX, RPC_MESSAGE_BYTES_MAX,
+    APPEND_UNARY_BYTES_MAX, APPENDS_WAITING_MAX, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX,
+    RPC_MESSAGE_BYTES_MAX,
 };
 use hay_common::model::SizeClass;
+use hay_common::tiers::MoveOptions;
 use hay_proto::rpc::DynVolume;
 use tokio::sync::watch;
 
 use super::outcome::{FillError, Work};
 use super::{Member, Replication};
-use crate::grpc::copy::{self, Copied, Name};
+use crate::grpc::copy::{self, Copied, Form, Name};
 use crate::grpc::failure;
-use crate::limits::{FILL_BATCH_ITEMS, FILL_BYTES_PER_S};
+use crate::limits::FILL_BATCH_ITEMS;
 use crate::server::stopping;
 use crate::store::{AppendError, Begun, NewNeedle, StoreError};
 
@@ -42,6 +44,8 @@ pub(crate) struct Fill {
     pub size_bytes: u64,
     /// The volume is mixed: each source, and the local copy, may hold needles that no other has.
     pub mixed: bool,
+    /// Set if the fill is part of a move.
+    pub move_options: Option<MoveOptions>,
 }
 
 /// Whether a source's listing covered all needles of the volume.
@@ -62,6 +66,7 @@ impl Replication {
     /// command.
     pub fn fill(self: &Arc<Self>, fill: Fill, mut stopped: watch::Receiver<bool>) {
         let Ok(place) = self.fills.clone().try_acquire_owned() else { return };
+        *self.filling.lock() = Some(fill.volume);
         let own = self.clone();
         let tries = {
             let entry = self.entry(fill.volume);
@@ -82,6 +87,7 @@ impl Replication {
                 own.clear_up(fill.volume, error).await;
             }
             own.entry(fill.volume).lock().filled.ended(fill.epoch, filled, own.clock.monotonic());
+            *own.filling.lock() = None;
             own.news.notify_one();
         });
     }
@@ -103,7 +109,7 @@ impl Replication {
 
     /// Fails if the masters cancelled the fill, which they do by confirming this server in another role in
     /// the fill's epoch.
-    fn still_wanted(&self, volume: VolumeId, epoch: Epoch) -> Result<(), FillError> {
+    pub(super) fn still_wanted(&self, volume: VolumeId, epoch: Epoch) -> Result<(), FillError> {
         match self.known(volume).is_some_and(|entry| entry.lock().standing.has_no_fill(epoch)) {
             true => Err(FillError::GivenUp),
             false => Ok(()),
@@ -122,7 +128,11 @@ impl Replication {
             let known = self.entry(volume).lock().filled.problem.take();
             return Ok(known);
         }
-        let mut work = Work { is_mixed: fill.mixed, ..Work::new(volume, epoch) };
+        let mut work =
+            Work { is_mixed: fill.mixed, move_options: fill.move_options, ..Work::new(volume, epoch) };
+        if let Some(options) = fill.move_options {
+            return self.fill_for_move(fill, begun, options, &mut work).await.map(|()| None);
+        }
         let (mut best, mut silent) = self.fill_from_all(fill, begun, &mut work).await?;
         if work.and_more {
             // Too many needles failed to track them all, and another source may have supplied some. A second
@@ -145,12 +155,49 @@ impl Replication {
         let is_sure =
             begun == Begun::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
         let incomplete = lacks || best == Listed::Incomplete && !is_sure;
+        if let Some(cold) = self.tiers.cold.as_ref().filter(|_| begun == Begun::Filling) {
+            // The file may have been left from an earlier stay in the bucket, whose objects are gone.
+            cold.audit(volume, false).await?;
+        }
         self.blocking(move |own| own.store.finish_fill(volume, epoch, incomplete)).await?;
         for (key, cookie, _) in work.unread.keys() {
             tracing::error!(%volume, %key, cookie = cookie.0, "no copy could give this needle");
         }
         tracing::info!(%volume, copied = work.copied, incomplete, "the volume is filled");
         Ok(lacks.then(|| work.lacking()))
+    }
+
+    /// Like a repair's fill, but the source is deleted afterwards, so anything less than a verified copy of every
+    /// source is a failure.
+    async fn fill_for_move(
+        self: &Arc<Self>,
+        fill: &Fill,
+        begun: Begun,
+        options: MoveOptions,
+        work: &mut Work,
+    ) -> Result<(), FillError> {
+        let Fill { volume, epoch, .. } = *fill;
+        if begun == Begun::Anew {
+            return Err(FillError::Unverified("its file is damaged".to_owned()));
+        }
+        tracing::info!(%volume, %epoch, tier = self.tiers.tier.name(), "copy started");
+        let (best, silent) = self.fill_from_all(fill, begun, work).await?;
+        let best =
+            best.filter(|_| silent.is_empty()).ok_or_else(|| FillError::Incomplete(silent.join("; ")))?;
+        let unread = self.lacking(volume, work.unread.keys().copied().collect()).await?;
+        work.unread.retain(|name, _| unread.binary_search(name).is_ok());
+        if !work.unread.is_empty() || work.and_more {
+            return Err(FillError::Incomplete(
+                work.unread.values().flatten().next().cloned().unwrap_or_else(|| work.lacking()),
+            ));
+        }
+        self.verify_copy(volume, epoch).await?;
+        self.still_wanted(volume, epoch)?;
+        self.blocking(move |own| {
+            own.tiers.inherit_heat(volume, options.heat);
+            own.store.finish_fill(volume, epoch, best == Listed::Incomplete)
+        })
+        .await
     }
 
     /// Copies from all sources. Returns the best listing obtained, and a message for each source that failed.
@@ -178,7 +225,9 @@ impl Replication {
         }
         let (mut best, mut silent) = (own, Vec::new());
         for source in fill.sources.iter().filter(|source| source.node != self.node) {
-            match self.fill_from(source, work).await? {
+            let listed = self.fill_from(source, work).await?;
+            self.store_needles(work, Vec::new(), true).await?;
+            match listed {
                 Ok(Listed::Whole) if !is_alone => best = Some(Listed::Whole),
                 Ok(Listed::Whole) => {}
                 Ok(Listed::Incomplete) => best = best.or(Some(Listed::Incomplete)),
@@ -188,7 +237,7 @@ impl Replication {
         Ok((best, silent))
     }
 
-    async fn blocking<T: Send + 'static>(
+    pub(super) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, FillError> {
@@ -294,11 +343,12 @@ impl Replication {
     ) -> Result<Result<(), Failure>, FillError> {
         let began = self.clock.monotonic();
         let Work { volume, epoch, .. } = *work;
+        let form = self.form();
         let read = match batch.as_slice() {
             [large] if large.2 as usize > APPEND_UNARY_BYTES_MAX => {
-                vec![copy::read_large(server, volume, *large).await]
+                vec![copy::read_large(server, (volume, form), *large).await]
             }
-            small => match copy::read_small(server, volume, small).await {
+            small => match copy::read_small(server, (volume, form), small).await {
                 Ok(read) => read,
                 Err(failure) => return Ok(Err(failure)),
             },
@@ -320,18 +370,45 @@ impl Replication {
         self.still_wanted(work.volume, work.epoch)?;
         let bytes: u64 = needles.iter().map(|needle| needle.length() as u64).sum();
         work.copied += needles.len() as u64;
-        for answer in self.store.fill(work.volume, needles).await {
-            match answer {
-                // `Exists` means that the needle was listed twice.
-                Ok(()) | Err(AppendError::Exists { .. }) => {}
-                Err(AppendError::Full(_)) if work.is_mixed => work.is_full = true,
-                Err(error) => return Err(error.into()),
-            }
+        self.store_needles(work, needles, false).await?;
+        if work.move_options.is_some() {
+            self.tiers.count_moved(bytes);
         }
         metrics::counter!("hay_volume_fill_bytes_total").increment(bytes);
-        let least = Duration::from_micros(bytes.saturating_mul(1_000_000) / FILL_BYTES_PER_S);
+        let least = Duration::from_micros(bytes.saturating_mul(1_000_000) / work.bytes_per_s());
         tokio::time::sleep(least.saturating_sub(self.clock.monotonic().saturating_sub(began))).await;
         Ok(())
+    }
+
+    /// Appends needles. A server with a bucket collects them into objects and appends stubs, at the latest with
+    /// `flush`.
+    async fn store_needles(
+        &self,
+        work: &mut Work,
+        needles: Vec<NewNeedle>,
+        flush: bool,
+    ) -> Result<(), FillError> {
+        let mut needles = match &self.tiers.cold {
+            Some(cold) => cold.pack((work.volume, work.epoch), &mut work.packer, needles, flush).await?,
+            None => needles,
+        };
+        while !needles.is_empty() {
+            let rest = needles.split_off(needles.len().min(APPENDS_WAITING_MAX));
+            for answer in self.store.fill(work.volume, std::mem::replace(&mut needles, rest)).await {
+                match answer {
+                    // `Exists` means that the needle was listed twice.
+                    Ok(()) | Err(AppendError::Exists { .. }) => {}
+                    Err(AppendError::Full(_)) if work.is_mixed => work.is_full = true,
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The form in which this server wants the needles of other replicas.
+    pub(super) fn form(&self) -> Form {
+        if self.tiers.cold.is_some() { Form::Stub } else { Form::Data }
     }
 }
 

@@ -8,13 +8,14 @@
 mod fan_out;
 mod fill;
 mod lane;
+mod moves;
 mod others;
 mod outcome;
 pub(crate) mod standing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::VolumeState;
+use hay_common::tiers::Cleanup;
 use hay_needle::State;
 use hay_proto::rpc::DynVolume;
 use parking_lot::{Mutex, RwLock};
@@ -31,10 +33,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::limits::{APPEND_STREAMS_VOLUME_BYTES_MAX, FILLS_AT_ONCE};
 use crate::store::{AppendError, Store, StoreError, VolumeInfo};
+use crate::tiers::Tiers;
 use lane::Lane;
 use standing::{Part, Standing, is_sole};
 
 pub(crate) use fill::Fill;
+pub(crate) use moves::CleanupOrder;
 
 /// A server that holds a volume, and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,11 +97,18 @@ pub(crate) struct Replication {
     /// Signals the heartbeat task to send a report at once.
     pub news: Notify,
     fills: Arc<Semaphore>,
+    /// The volume whose fill is running.
+    filling: Mutex<Option<VolumeId>>,
+    /// Release and purge orders that are running, and those finished since the last report.
+    cleaning: Mutex<HashSet<Cleanup>>,
+    cleaned: Mutex<Vec<Cleanup>>,
+    pub tiers: Arc<Tiers>,
 }
 
 impl Replication {
     pub fn new(
         store: Arc<Store>,
+        tiers: Arc<Tiers>,
         peers: Peers,
         clock: SharedClock,
         heard: watch::Receiver<Option<Duration>>,
@@ -113,6 +124,10 @@ impl Replication {
             is_disowned: AtomicBool::new(false),
             news: Notify::new(),
             fills: Arc::new(Semaphore::new(FILLS_AT_ONCE)),
+            filling: Mutex::default(),
+            cleaning: Mutex::default(),
+            cleaned: Mutex::default(),
+            tiers,
         })
     }
 
@@ -147,6 +162,10 @@ impl Replication {
         class: hay_common::model::SizeClass,
         members: &[Member],
     ) -> Result<(), StoreError> {
+        if self.tiers.cold.is_some() {
+            let reason = "only moves put volumes into the cold tier; upgrade the masters".to_owned();
+            return Err(StoreError::NotFillable { volume: id, reason });
+        }
         let nodes: Vec<NodeId> = match members {
             [only] if only.node == self.node => Vec::new(),
             members => members.iter().map(|member| member.node).collect(),
@@ -335,6 +354,7 @@ impl Replication {
     /// Returns the volumes for a heartbeat report, including replica failures and fill problems.
     pub fn infos(&self) -> Vec<VolumeInfo> {
         let mut infos = self.store.infos();
+        self.tiers.annotate(&mut infos);
         let now = self.clock.monotonic();
         let entries = self.entries.read();
         for info in &mut infos {

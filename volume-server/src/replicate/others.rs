@@ -21,7 +21,7 @@ impl Replication {
     pub async fn ask_others(&self, id: VolumeId, name: Name) -> Option<NewNeedle> {
         let epoch = self.store.state(id)?.epoch;
         for server in self.others(id) {
-            match copy::read_one(&server, id, name).await {
+            match copy::read_one(&server, (id, self.form()), name).await {
                 Ok(Copied { name: (key, cookie, _), codec, parts, sums }) => {
                     return NewNeedle::new(epoch, key, cookie, codec, parts, Some(sums)).ok();
                 }

@@ -6,10 +6,12 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, VolumeId};
 use hay_common::limits::HEARTBEAT_COMMAND_AGAIN;
+use hay_common::tiers::MoveOptions;
 
 use crate::grpc::copy::Name;
-use crate::limits::{FILL_AGAIN_MAX, FILL_UNREAD_MAX};
+use crate::limits::{FILL_AGAIN_MAX, FILL_BYTES_PER_S, FILL_UNREAD_MAX};
 use crate::store::{AppendError, StoreError};
+use crate::tiers::{ColdError, Packer};
 
 /// The number of missing needles that a status message names.
 const NAMED_MAX: usize = 3;
@@ -28,6 +30,12 @@ pub(super) enum FillError {
         "the file that is here can't be read, and other copies need not have what it holds: restore it from a backup, if there is one"
     )]
     Unlisted,
+    #[error(transparent)]
+    Cold(#[from] ColdError),
+    #[error("a move needs every needle of every replica: {0}")]
+    Incomplete(String),
+    #[error("the copy could not be read back: {0}")]
+    Unverified(String),
     #[error("the masters have given it up")]
     GivenUp,
     #[error("a thread of the program failed")]
@@ -118,6 +126,9 @@ pub(super) struct Work {
     pub is_mixed: bool,
     /// The merged volume has reached its maximum size, regardless of free disk space.
     pub is_full: bool,
+    /// Set if the fill is part of a move.
+    pub move_options: Option<MoveOptions>,
+    pub packer: Packer,
 }
 
 impl Work {
@@ -130,7 +141,13 @@ impl Work {
             and_more: false,
             is_mixed: false,
             is_full: false,
+            move_options: None,
+            packer: Packer::default(),
         }
+    }
+
+    pub fn bytes_per_s(&self) -> u64 {
+        self.move_options.map_or(FILL_BYTES_PER_S, |options| options.bytes_per_s.max(1))
     }
 
     /// Clears the failed needles before another pass.

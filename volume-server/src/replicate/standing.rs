@@ -58,6 +58,19 @@ impl Standing {
         }
     }
 
+    /// Whether a master has confirmed this server as a member in `epoch` or a later one.
+    pub fn is_member_since(&self, epoch: Epoch) -> bool {
+        self.confirmed
+            .is_some_and(|(known, part)| known >= epoch && matches!(part, Part::Whole | Part::Filling))
+    }
+
+    /// Records that this server left the volume in `epoch`, unless something later is known.
+    pub fn leave(&mut self, epoch: Epoch) {
+        if self.confirmed.is_none_or(|(known, _)| known < epoch) {
+            self.confirm(epoch, Part::Stranger);
+        }
+    }
+
     /// Discards the confirmation until a master sends a new one.
     pub fn unconfirm(&mut self) {
         self.confirmed = None;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hay_common::ids::ClusterId;
 use hay_common::limits::{
-    COMPACT_GARBAGE_PERCENT, FREE_SPACE_RESERVE_BYTES, VOLUME_BYTES_MAX, ZERO_AHEAD_BYTES,
+    COMPACT_GARBAGE_PERCENT, FREE_SPACE_RESERVE_BYTES, VOLUME_BYTES_MAX, VOLUME_ROOM_BYTES, ZERO_AHEAD_BYTES,
 };
 use hay_common::model::Durability;
 
@@ -42,6 +42,9 @@ pub struct StoreConfig {
     pub index_cache_bytes: usize,
     /// Appends are rejected when free space falls below this.
     pub reserve_bytes: u64,
+    /// Free space above the reserve that a new volume needs. A copy starts only if it leaves this much for
+    /// writers, and stops when half of it is left.
+    pub room_bytes: u64,
     /// Called after an index shrinks, so that the allocator can return memory to the operating system.
     pub trim: fn(),
     /// A sealed volume is compacted when this percentage of its file is garbage.
@@ -50,6 +53,8 @@ pub struct StoreConfig {
     pub scrub_every: Duration,
     /// The disk rate limit of background jobs. With 0 there is no limit, but jobs still pause between steps.
     pub chore_bytes_per_s: u64,
+    /// Labels that distinguish the gauges of several stores in one process.
+    pub gauge_labels: Vec<metrics::Label>,
 }
 
 impl StoreConfig {
@@ -65,6 +70,8 @@ impl StoreConfig {
             needle_index: IndexMode::default(),
             index_cache_bytes: INDEX_CACHE_BYTES,
             reserve_bytes: FREE_SPACE_RESERVE_BYTES,
+            room_bytes: VOLUME_ROOM_BYTES,
+            gauge_labels: Vec::new(),
             trim: || (),
             compact_garbage_percent: COMPACT_GARBAGE_PERCENT,
             scrub_every: SCRUB_EVERY,

@@ -1,6 +1,6 @@
 //! Statistics about a store's volumes and the memory used by their indexes.
 
-use metrics::gauge;
+use metrics::{Label, gauge};
 
 use super::Store;
 
@@ -47,12 +47,14 @@ impl Store {
     /// Publishes the statistics as gauges.
     pub(crate) fn tell_figures(&self) {
         let Figures { writable, sealed, index_shared_bytes } = self.figures();
-        gauge!("hay_index_shared_bytes").set(index_shared_bytes as f64);
+        let own = &self.shared.config.gauge_labels;
+        gauge!("hay_index_shared_bytes", own.clone()).set(index_shared_bytes as f64);
         for (state, held) in [("writable", writable), ("sealed", sealed)] {
-            gauge!("hay_volumes", "state" => state).set(held.volumes as f64);
-            gauge!("hay_volume_needles", "state" => state).set(held.needles as f64);
-            gauge!("hay_volume_size_bytes", "state" => state).set(held.size_bytes as f64);
-            gauge!("hay_volume_index_bytes", "state" => state).set(held.index_bytes as f64);
+            let labels = [own.as_slice(), &[Label::new("state", state)]].concat();
+            gauge!("hay_volumes", labels.clone()).set(held.volumes as f64);
+            gauge!("hay_volume_needles", labels.clone()).set(held.needles as f64);
+            gauge!("hay_volume_size_bytes", labels.clone()).set(held.size_bytes as f64);
+            gauge!("hay_volume_index_bytes", labels.clone()).set(held.index_bytes as f64);
         }
     }
 }

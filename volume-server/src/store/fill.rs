@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::VOLUME_ROOM_BYTES;
 use hay_common::model::SizeClass;
 use hay_needle::State;
 
@@ -19,7 +18,6 @@ use super::recover::{self, Opened, STATE_BYTES_MAX};
 use super::rules::{Rule, is_broken};
 use super::upkeep;
 use super::{Store, volume::Volume};
-use crate::limits::FILL_ROOM_LEFT_BYTES;
 
 /// The result of starting a fill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +96,7 @@ impl Store {
     /// cannot, so some space above the reserve is left for them.
     pub(super) fn needs_room(&self, id: VolumeId, size_bytes: u64, held: u64) -> Result<(), StoreError> {
         let (space, lacking) = (&self.shared.space, size_bytes.saturating_sub(held));
-        let left = if held == 0 { VOLUME_ROOM_BYTES } else { FILL_ROOM_LEFT_BYTES };
+        let left = if held == 0 { self.shared.config.room_bytes } else { self.shared.config.room_bytes / 2 };
         match lacking == 0 || space.has_room_for(lacking.saturating_add(left)) {
             true => Ok(()),
             false => Err(StoreError::NoRoom { volume: id, lacking, spare: space.spare() }),
@@ -148,7 +146,8 @@ impl Store {
     pub async fn fill(&self, id: VolumeId, needles: Vec<NewNeedle>) -> Answers {
         let count = needles.len();
         let bytes: u64 = needles.iter().map(|needle| needle.length() as u64).sum();
-        let has_room = self.shared.space.has_room_for(bytes.saturating_add(FILL_ROOM_LEFT_BYTES));
+        let has_room =
+            self.shared.space.has_room_for(bytes.saturating_add(self.shared.config.room_bytes / 2));
         let submitted = match self.growing(id) {
             _ if !has_room => Err(AppendError::StorageFull),
             Some(volume) if !volume.state.load().filling => Err(AppendError::Sealed(id)),

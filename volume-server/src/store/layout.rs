@@ -4,6 +4,7 @@
 //! DIR/lock                  locked while a process uses the directory
 //! DIR/node                  the server id and cluster id
 //! DIR/inventory             the volumes that must exist
+//! DIR/heat                  how much each volume is read, if tiering is automatic
 //! DIR/00000007.vol          the data of volume 7
 //! DIR/00000007.state        its epoch, and whether it is sealed or read-only
 //! DIR/00000007.checkpoint   its index, up to some file length
@@ -26,8 +27,8 @@ use super::error::{At, StoreError};
 
 const NODE_HEAD: &str = "haystore volume server 1";
 const INVENTORY_HEAD: &str = "haystore volumes 1";
-/// Enough for the largest inventory: `VOLUMES_MAX` lines of at most 11 bytes.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Enough for the inventory or the heat of `VOLUMES_MAX` volumes.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The paths of one volume's files.
 #[derive(Debug, Clone)]
@@ -108,7 +109,7 @@ pub(crate) fn whole_file(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<
 const SUM: &str = "crc32c ";
 
 /// Reads a text file, then verifies and strips the checksum in its last line.
-fn text_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError> {
+pub(super) fn text_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError> {
     let Some(bytes) = read_file(disk, path, FILE_BYTES_MAX).at(path)? else { return Ok(None) };
     let body = String::from_utf8(bytes).ok().and_then(|mut text| {
         let (body, _) = text.rsplit_once(SUM)?;
@@ -129,7 +130,7 @@ fn summed(body: &str) -> String {
     format!("{body}{SUM}{:08x}\n", crc32c::crc32c(body.as_bytes()))
 }
 
-fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(), StoreError> {
+pub(super) fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(), StoreError> {
     atomic_publish(disk, path, summed(body).as_bytes()).at(path)
 }
 

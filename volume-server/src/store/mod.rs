@@ -21,7 +21,7 @@ mod rebuild;
 mod recover;
 mod remove;
 mod rows;
-mod rules;
+pub(crate) mod rules;
 mod scrub;
 mod space;
 mod tombstones;
@@ -48,7 +48,7 @@ pub use config::{IndexMode, StoreConfig};
 pub use error::{AppendError, CompactError, DeleteError, ReadError, StoreError};
 pub use figures::{Figures, Held};
 pub use fill::Begun;
-pub use names::Names;
+pub use names::{Name, Names};
 pub use parts::NeedleParts;
 pub use queue::{Answers, NewNeedle};
 pub use read::{Located, Needle, Span};
@@ -220,6 +220,10 @@ impl Store {
             // Those files may be all that is left of the volume, and a startup would take them for leftovers
             // of the new one.
             return Err(StoreError::Unusable { path: paths.data, reason: reason.clone() });
+        }
+        if self.shared.disk.file_len(&paths.tombstones).at(&paths.tombstones)?.is_some() {
+            // An interrupted release left the journal of an earlier file.
+            self.remove_files(&paths, Vec::new())?;
         }
         // Overwrite any files from an earlier attempt. They were never opened, so they hold no needles.
         self.write_first(&paths, id, epoch, class, members, filling)?;
@@ -400,6 +404,20 @@ impl Store {
         }
     }
 
+    pub fn config(&self) -> &StoreConfig {
+        &self.shared.config
+    }
+
+    /// Reads the file of volume heat, if there is one. Blocks.
+    pub(crate) fn load_heat(&self) -> Result<Option<String>, StoreError> {
+        layout::text_file(self.shared.disk.as_ref(), &self.shared.config.dir.join("heat"))
+    }
+
+    /// Replaces the file of volume heat. Blocks.
+    pub(crate) fn save_heat(&self, text: &str) -> Result<(), StoreError> {
+        layout::publish_text(self.shared.disk.as_ref(), &self.shared.config.dir.join("heat"), text)
+    }
+
     pub fn durability(&self) -> hay_common::model::Durability {
         self.shared.config.durability
     }
@@ -435,6 +453,11 @@ impl Store {
     /// Returns the volume's persisted state: epoch, seal and members.
     pub fn state(&self, id: VolumeId) -> Option<Arc<State>> {
         self.volume(id).map(|volume| volume.state.load_full())
+    }
+
+    /// The volume's file and its number of needles. One of them changes with every append or delete.
+    pub(crate) fn version(&self, id: VolumeId) -> Option<(Incarnation, u64)> {
+        self.volume(id).map(|volume| (volume.incarnation, volume.content.read().index.totals().len() as u64))
     }
 
     fn volume(&self, id: VolumeId) -> Option<Arc<Volume>> {

@@ -21,6 +21,7 @@ pub struct NeedleParts {
     /// The record's header and block checksums.
     front: Arc<[u8]>,
     codec: u8,
+    length: u32,
     /// The end of the volume's records at the time of the lookup.
     end: u64,
     /// The requested range of the data.
@@ -42,13 +43,13 @@ impl Located {
             let (codec, length) = (front.needle.codec, front.needle.length);
             let range = span.within(length)?;
             bytes.truncate(front_len(length));
-            Ok(Found::Needle((slot, codec, range, Arc::<[u8]>::from(bytes))))
+            Ok(Found::Needle((slot, (codec, length), range, Arc::<[u8]>::from(bytes))))
         };
-        let (slot, codec, range, front) = Box::pin(self.search(FRONT_BYTES_MAX, get, None)).await?;
+        let (slot, (codec, length), range, front) = Box::pin(self.search(FRONT_BYTES_MAX, get, None)).await?;
         let (volume, end) = (self.volume, self.end);
         volume.reads.fetch_add(1, Ordering::Relaxed);
         volume.shared.meters.reads.increment(1);
-        Ok(NeedleParts { volume, slot, name, front, codec, end, range })
+        Ok(NeedleParts { volume, slot, name, front, codec, length, end, range })
     }
 }
 
@@ -56,6 +57,11 @@ impl NeedleParts {
     /// The codec given at the append.
     pub fn codec(&self) -> u8 {
         self.codec
+    }
+
+    /// The length of the needle's whole data.
+    pub fn length(&self) -> u32 {
+        self.length
     }
 
     /// The length of the requested range.

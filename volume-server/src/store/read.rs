@@ -48,7 +48,7 @@ impl Span {
 
     /// Resolves the span for a needle of `length` bytes. Callers know the needle's length, so a range beyond
     /// it is an error instead of a short read.
-    pub(super) fn within(self, length: u32) -> Result<Range<usize>, ReadError> {
+    pub(crate) fn within(self, length: u32) -> Result<Range<usize>, ReadError> {
         let (start, end) = match self {
             Self::From(start) => (start, Some(length)),
             Self::Exact(start, bytes) => (start, start.checked_add(bytes)),

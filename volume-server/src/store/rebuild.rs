@@ -148,7 +148,7 @@ impl Store {
         }
     }
 
-    fn forget_rebuild(&self, begun: &Volume) -> Result<(), StoreError> {
+    pub(super) fn forget_rebuild(&self, begun: &Volume) -> Result<(), StoreError> {
         retire(begun);
         discard(self.shared.disk.as_ref(), &begun.paths)?;
         self.rebuilds.write().remove(&begun.id);

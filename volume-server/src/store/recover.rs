@@ -437,7 +437,10 @@ fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreE
     marked?;
     let path = &volume.paths.data;
     if let Some(torn) = outcome.torn {
-        set_aside(volume, torn)?;
+        // The tail of a fill came from its sources, which still have it.
+        if !state.filling {
+            set_aside(volume, torn)?;
+        }
         volume.data.set_len(torn).at(path)?;
         return harden(volume.data.as_ref(), volume.seeds, outcome.synced.min(torn), torn).at(path);
     }

@@ -1,15 +1,19 @@
-//! Deletes an empty volume: one that never stored a needle, or that compaction has emptied. No other volume
-//! is ever deleted, whatever the masters say.
+//! Deletes volumes: empty ones, and replicas that a move has replaced. No other volume is ever deleted, whatever
+//! the masters say.
 //!
-//! The order is: seal the volume to stop appends, check again that it is empty, remove it from the inventory,
-//! delete the data file, and delete the other files. A crash leaves either the whole volume, which reappears
-//! and is still empty, or only a state file, which is not a volume.
+//! The order is: stop appends, check the condition again, remove the volume from the inventory, delete the data
+//! file, and delete the other files. A crash leaves either the whole volume, which reappears, or files without
+//! data, which are not a volume.
 
-use hay_common::ids::VolumeId;
+use std::path::PathBuf;
+
+use hay_common::ids::{Epoch, VolumeId};
 use hay_needle::SUPERBLOCK_BYTES;
 
 use super::error::{At, StoreError};
+use super::layout::VolumePaths;
 use super::rebuild::retire;
+use super::rules::{Rule, is_broken};
 use super::{Store, layout, volume::Volume};
 
 impl Store {
@@ -27,27 +31,88 @@ impl Store {
         self.seal(id, volume.state.load().epoch)?;
         // Wait for the appender, which may still be truncating the file after the seal.
         drop(volume.sealing.lock());
+        drop(volume);
         let _none_under_way = self.no_compaction_of(id);
         let _one_at_a_time = self.creation.lock();
         if !self.is_blank(id) {
             return Ok(false);
         }
+        self.remove(id, Vec::new())?;
+        tracing::info!(volume = %id, "a volume in which nothing was ever stored is deleted");
+        Ok(true)
+    }
+
+    /// Deletes a replica that left its volume in `epoch`, unless it has seen that epoch and so is a member again.
+    /// Returns whether it is gone. Idempotent. Blocks.
+    ///
+    /// # Errors
+    /// After an I/O error, the volume may still exist or may reappear at the next startup.
+    pub fn release(&self, id: VolumeId, epoch: Epoch) -> Result<bool, StoreError> {
+        if let Some(volume) = self.volume(id) {
+            // Wait for the appender, which may still be truncating the file after a seal.
+            drop(volume.sealing.lock());
+        }
+        let _no_compaction = self.no_compaction_of(id);
+        let _one_at_a_time = self.creation.lock();
+        if self.has_seen(id, epoch) {
+            return Ok(false);
+        }
+        if let Some(rebuilt) = self.rebuilt(id) {
+            self.forget_rebuild(&rebuilt)?;
+        }
+        self.remove(id, Vec::new()).map(|()| true)
+    }
+
+    /// Whether the local replica has persisted `epoch` or a later one.
+    pub fn has_seen(&self, id: VolumeId, epoch: Epoch) -> bool {
+        let mut files = self.volume(id).into_iter().chain(self.rebuilt(id));
+        files.any(|volume| volume.state.load().epoch >= epoch) && !is_broken(Rule::StaleReleaseIgnored)
+    }
+
+    /// Deletes a volume of disposable copies, including its quarantined tails. Blocks.
+    pub(crate) fn discard(&self, id: VolumeId) -> Result<(), StoreError> {
+        if let Some(volume) = self.volume(id) {
+            drop(volume.sealing.lock());
+        }
+        let _one_at_a_time = self.creation.lock();
+        let (dir, prefix) = (&self.shared.config.dir, format!("{:08}.torn-", id.0));
+        let names = self.shared.disk.read_dir(dir).at(dir)?.into_iter();
+        let torn = names.filter(|name| name.to_string_lossy().starts_with(&prefix));
+        self.remove(id, torn.map(|name| dir.join(name)).collect())
+    }
+
+    /// The caller holds `creation`.
+    fn remove(&self, id: VolumeId, others: Vec<PathBuf>) -> Result<(), StoreError> {
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.config.dir);
         let mut inventory = layout::inventory(disk, dir)?;
         inventory.remove(&id);
         layout::write_inventory(disk, dir, &inventory)?;
-        retire(&volume);
-        self.volumes.write().remove(&id);
-        volume.forget_rows();
-        let paths = &volume.paths;
-        for path in [&paths.data, &paths.checkpoint, &paths.scrub, &paths.state] {
-            if disk.file_len(path).at(path)?.is_some() {
-                disk.remove_file(path).at(path)?;
+        if let Some(volume) = self.volume(id) {
+            retire(&volume);
+            // Wait for a running delete, which could create the journal.
+            drop(volume.journal.lock());
+            self.volumes.write().remove(&id);
+            // Reads in progress keep the file open.
+            self.replaced.lock().push(volume);
+        }
+        self.broken.write().remove(&id);
+        self.remove_files(&VolumePaths::new(dir, id), others)?;
+        self.refresh_space();
+        Ok(())
+    }
+
+    /// Deletes a volume's files, the data first, and then `others`.
+    pub(super) fn remove_files(&self, paths: &VolumePaths, others: Vec<PathBuf>) -> Result<(), StoreError> {
+        let (disk, dir) = (self.shared.disk.as_ref(), &paths.dir);
+        let own = [&paths.data, &paths.checkpoint, &paths.scrub, &paths.tombstones, &paths.state];
+        let own = own.into_iter().flat_map(|path| [path.clone(), path.with_added_extension("new")]);
+        for path in own.chain(others) {
+            if disk.file_len(&path).at(&path)?.is_some() {
+                disk.remove_file(&path).at(&path)?;
                 disk.sync_dir(dir).at(dir)?;
             }
         }
-        tracing::info!(volume = %id, "a volume in which nothing was ever stored is deleted");
-        Ok(true)
+        Ok(())
     }
 }
 

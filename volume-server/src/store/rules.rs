@@ -61,6 +61,12 @@ pub(crate) enum Rule {
     DeletionsRepeated,
     /// A compacted file replaces the old one only if it holds the same needles.
     IndexesCompared,
+    /// A moved copy is read back before its source may be deleted.
+    CopyVerified,
+    /// A replica is released only if the members answer for theirs.
+    MembersChecked,
+    /// A release order from before a replica joined the volume again is ignored.
+    StaleReleaseIgnored,
 }
 
 #[cfg(not(test))]

@@ -10,6 +10,7 @@ use hay_common::clock::SharedClock;
 use hay_common::disk::{DiskFile, SharedDisk, atomic_publish};
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
+use hay_common::tiers::VolumeTiering;
 use hay_needle::{Scrub, Seeds, State};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, oneshot};
@@ -165,6 +166,7 @@ pub struct VolumeInfo {
     pub fill_problem: Option<String>,
     /// Consecutive fill failures caused by this server.
     pub fill_failures: u32,
+    pub tiering: VolumeTiering,
 }
 
 impl Volume {
@@ -290,6 +292,7 @@ impl Volume {
             failed_replica: None,
             fill_problem: None,
             fill_failures: 0,
+            tiering: VolumeTiering::default(),
         }
     }
 }

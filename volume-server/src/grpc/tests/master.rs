@@ -171,4 +171,23 @@ impl Master for TestMaster {
     ) -> Result<Response<v1::SealVolumeReply>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }
+
+    async fn move_volume(&self, _: Request<v1::MoveVolumeRequest>) -> Result<Response<v1::Job>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn list_jobs(&self, _: Request<v1::ListJobsRequest>) -> Result<Response<v1::JobList>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn change_job(&self, _: Request<v1::ChangeJobRequest>) -> Result<Response<v1::Job>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
+    async fn tier_status(
+        &self,
+        _: Request<v1::TierStatusRequest>,
+    ) -> Result<Response<v1::TierStatusReply>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
 }

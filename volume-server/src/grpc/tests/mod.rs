@@ -111,7 +111,7 @@ fn read_item(volume: VolumeId, key: u128, offset: u32, length: u32) -> v1::ReadI
         cookie: 9,
         offset,
         length,
-        checksum: false,
+        ..Default::default()
     }
 }
 

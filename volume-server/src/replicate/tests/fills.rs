@@ -16,7 +16,16 @@ impl World {
         let all = self.members();
         let pick = |of: &[usize]| of.iter().map(|n| all[*n].clone()).collect();
         let (sources, members) = (pick(sources), pick(members));
-        Fill { volume: VOLUME, epoch, class: self.class, sources, members, size_bytes: 0, mixed: false }
+        Fill {
+            volume: VOLUME,
+            epoch,
+            class: self.class,
+            sources,
+            members,
+            size_bytes: 0,
+            mixed: false,
+            move_options: None,
+        }
     }
 
     /// Runs a fill on server `n` and waits for its result.

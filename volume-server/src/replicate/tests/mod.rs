@@ -74,7 +74,7 @@ fn hears() -> Arc<TestMaster> {
         while let Some(mut session) = sessions.recv().await {
             tokio::spawn(async move {
                 while let Some(Ok(_)) = futures::StreamExt::next(&mut session.reports).await {
-                    let heard = v1::Acknowledge { sequence: 0, lease_key: Bytes::new() };
+                    let heard = v1::Acknowledge::default();
                     session.say(v1::heartbeat_command::Command::Acknowledge(heard)).await;
                 }
             });

@@ -19,7 +19,6 @@ mod switch;
 use std::sync::Arc;
 
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::VOLUME_ROOM_BYTES;
 use hay_needle::{Replay, SUPERBLOCK_BYTES};
 use parking_lot::MutexGuard;
 
@@ -32,7 +31,7 @@ use super::rebuild::discard;
 use super::recover::{self, Opened};
 use super::rules::{Rule, is_broken};
 use super::{Store, volume::Volume};
-use crate::limits::{COMPACT_STEP_BYTES, FILL_ROOM_LEFT_BYTES};
+use crate::limits::COMPACT_STEP_BYTES;
 use source::{Source, read_window};
 
 /// A running compaction. A server has at most one.
@@ -142,8 +141,8 @@ impl Store {
     /// Compaction frees more than it uses, and writers may have no volume left that could consume the rest.
     fn floor(&self, id: VolumeId, live: u64) -> Result<u64, StoreError> {
         let (space, reserve) = (&self.shared.space, self.shared.config.reserve_bytes);
-        let floor = match space.has_room_for(VOLUME_ROOM_BYTES) {
-            true => reserve.saturating_add(FILL_ROOM_LEFT_BYTES),
+        let floor = match space.has_room_for(self.shared.config.room_bytes) {
+            true => reserve.saturating_add(self.shared.config.room_bytes / 2),
             false => reserve.min(space.get().free) / 2,
         };
         match space.leaves(floor, live) {

@@ -9,7 +9,6 @@ use hay_common::model::VolumeState;
 use super::disk::{Call, Fault, FaultyDisk};
 use super::faults::wait_for;
 use super::*;
-use crate::limits::FILL_ROOM_LEFT_BYTES;
 use crate::store::check::Directory;
 
 const SEALED: Epoch = Epoch(EPOCH.0 + 1);

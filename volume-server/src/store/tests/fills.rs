@@ -6,7 +6,6 @@ use hay_common::limits::GIB;
 
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
-use crate::limits::FILL_ROOM_LEFT_BYTES;
 
 const FILL: Epoch = Epoch(7);
 

@@ -35,6 +35,8 @@ use super::*;
 
 pub(crate) const SMALL: VolumeId = VolumeId(7);
 pub(crate) const LARGE: VolumeId = VolumeId(8);
+/// The free space that a running fill leaves for writers.
+const FILL_ROOM_LEFT_BYTES: u64 = hay_common::limits::VOLUME_ROOM_BYTES / 2;
 pub(crate) const EPOCH: Epoch = Epoch(3);
 
 pub(crate) fn cluster() -> ClusterId {

@@ -6,7 +6,6 @@ use hay_common::limits::{GIB, VOLUME_ROOM_BYTES};
 
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
-use crate::limits::FILL_ROOM_LEFT_BYTES;
 
 const LATER: Epoch = Epoch(EPOCH.0 + 1);
 const NEEDLES: u128 = 5;

@@ -1,0 +1,134 @@
+//! Read handlers of a server whose volumes hold stubs.
+
+use std::ops::Range;
+
+use hay_common::error::Failure;
+use hay_common::ids::VolumeId;
+use hay_common::limits::RPC_MESSAGE_BYTES_MAX;
+use hay_needle::{BLOCK_BYTES, STUB_CODEC, Stub};
+use hay_proto::v1;
+
+use super::failure;
+use super::read::{Wanted, paid, too_much};
+use crate::limits::TIER_READS_BYTES_MAX;
+use crate::server::VolumeServer;
+use crate::store::{Located, Name, Needle, ReadError, Span};
+use crate::tiers::{Cold, decode_stub};
+
+/// Where the bytes of a read are.
+enum Resolved {
+    Here(Needle),
+    Bucket(Stub, Range<usize>),
+}
+
+impl VolumeServer {
+    async fn resolve(&self, wanted: &Wanted, located: Located) -> Result<Resolved, Failure> {
+        let stored = located.read(Span::ALL).await.map_err(|error| self.refusal(error))?;
+        let range = |length| wanted.span.within(length).map_err(failure::read);
+        if stored.codec != STUB_CODEC {
+            return Ok(Resolved::Here(Needle { data: stored.data.slice(range(stored.length)?), ..stored }));
+        }
+        if wanted.stub {
+            return Ok(Resolved::Here(stored));
+        }
+        let stub = decode_stub(&stored)?;
+        let range = range(stub.length)?;
+        Ok(Resolved::Bucket(stub, range))
+    }
+
+    /// Reads one range. Its bytes count against the memory budget until they are dropped.
+    pub(super) async fn read_cold(
+        &self,
+        cold: &Cold,
+        wanted: &Wanted,
+        located: Located,
+    ) -> Result<Needle, Failure> {
+        let (stub, range) = match self.resolve(wanted, located).await? {
+            Resolved::Here(needle) => return Ok(needle),
+            Resolved::Bucket(stub, range) => (stub, range),
+        };
+        let permit = cold.budget.clone().acquire_many_owned((range.len() + 2 * BLOCK_BYTES) as u32).await;
+        let permit = permit.map_err(|_| failure::read(ReadError::Closing))?;
+        let needle = cold.fetch(wanted.id.volume, &[(stub, range)]).await.pop();
+        let needle = needle.ok_or_else(|| failure::read(ReadError::Closing))??;
+        self.count_read(wanted, &needle);
+        Ok(Needle { data: paid(needle.data, permit), ..needle })
+    }
+
+    /// Reads a batch. Its stubs are fetched together, so that a move needs few requests.
+    pub(super) async fn read_cold_items(
+        &self,
+        cold: &Cold,
+        items: &[v1::ReadItem],
+        is_client: bool,
+    ) -> Vec<v1::ReadResult> {
+        let failed =
+            |failure: Failure| v1::ReadResult { failure: Some(failure.into()), ..Default::default() };
+        let (mut results, mut remote, mut room) = (Vec::new(), Vec::new(), RPC_MESSAGE_BYTES_MAX);
+        for item in items {
+            let read = async {
+                let wanted = Wanted::new(item, is_client)?;
+                let located = self.locate(&wanted).await?;
+                if wanted.locate {
+                    return Ok(self.serving_tier(&wanted).await);
+                }
+                let promoted = match wanted.weight {
+                    Some(weight) => self.tiers.read_promoted(wanted.id, wanted.span, weight).await,
+                    None => None,
+                };
+                let resolved = match promoted {
+                    Some(needle) => Resolved::Here(needle),
+                    None => self.resolve(&wanted, located).await?,
+                };
+                match resolved {
+                    Resolved::Here(needle) => {
+                        room = room.checked_sub(needle.data.len()).ok_or_else(too_much)?;
+                        Ok(wanted.result(needle))
+                    }
+                    Resolved::Bucket(stub, range) => {
+                        room = room.checked_sub(range.len()).ok_or_else(too_much)?;
+                        remote.push((results.len(), wanted, (stub, range)));
+                        Ok(failed(failure::read(ReadError::Closing)))
+                    }
+                }
+            };
+            let result = read.await.unwrap_or_else(failed);
+            results.push(result);
+        }
+        for same_volume in remote.chunk_by(|one, other| one.1.id.volume == other.1.id.volume) {
+            let Some((_, first, _)) = same_volume.first() else { continue };
+            let ranges: Vec<_> = same_volume.iter().map(|(.., range)| range.clone()).collect();
+            let bytes = ranges.iter().map(|(_, range)| range.len() + 2 * BLOCK_BYTES).sum::<usize>();
+            let Ok(_budget) = cold.budget.acquire_many(bytes.min(TIER_READS_BYTES_MAX) as u32).await else {
+                break;
+            };
+            for ((at, wanted, _), needle) in
+                same_volume.iter().zip(cold.fetch(first.id.volume, &ranges).await)
+            {
+                let Some(result) = results.get_mut(*at) else { continue };
+                *result = match needle {
+                    Ok(needle) => {
+                        self.count_read(wanted, &needle);
+                        wanted.result(needle)
+                    }
+                    Err(error) => failed(error.into()),
+                };
+            }
+        }
+        results
+    }
+
+    /// Replaces the lengths of stubs with those of their data. An unreadable stub keeps its own, and fails when it
+    /// is read.
+    pub(super) async fn set_data_lengths(&self, volume: VolumeId, names: &mut [Name]) {
+        if self.tiers.cold.is_none() {
+            return;
+        }
+        for (key, cookie, length) in names {
+            let stored =
+                self.store.read(volume, *key, *cookie).await.ok().filter(|stored| stored.codec == STUB_CODEC);
+            *length =
+                stored.and_then(|stored| Stub::decode(&stored.data)).map_or(*length, |stub| stub.length);
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Writes needles to the bucket and reads them back through their stubs.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use hay_bucket::{Bucket, BucketError};
+use hay_common::clock::SharedClock;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{Epoch, Incarnation, VolumeId};
+use hay_common::random::SharedRandom;
+use hay_common::tiers::ObjectName;
+use hay_needle::{STUB_CODEC, Stub};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::audit::Audited;
+use crate::limits::{
+    FETCH_BYTES_MAX, FETCH_GAP_BYTES_MAX, OBJECT_BYTES, OBJECT_NEEDLES_MAX, TIER_READS_BYTES_MAX,
+};
+use crate::store::{Needle, NewNeedle, Store};
+
+/// Concurrent requests of one fetch.
+const REQUESTS_AT_ONCE: usize = 8;
+
+/// Why data could not be written to the bucket or read from it.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum ColdError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error("object {0} is missing from the bucket, or too short")]
+    Missing(ObjectName),
+    #[error("object {0} has been altered in the bucket")]
+    Altered(ObjectName),
+    #[error("the index of a cold volume is unusable: {0}")]
+    Index(String),
+}
+
+/// Never `not_found` or `corrupt`. Gateways would record the copy as damaged, although the object may return.
+impl From<ColdError> for Failure {
+    fn from(error: ColdError) -> Self {
+        Self::new(ErrorCode::Unavailable, error.to_string())
+    }
+}
+
+pub(crate) fn decode_stub(stored: &Needle) -> Result<Stub, ColdError> {
+    Stub::decode(&stored.data)
+        .ok_or_else(|| ColdError::Index("a stub has an unknown version; use a newer release".to_owned()))
+}
+
+/// The needles of a fill that wait for their object to be uploaded.
+#[derive(Default)]
+pub(crate) struct Packer {
+    needles: Vec<NewNeedle>,
+    bytes: usize,
+}
+
+/// The bucket of a server whose volumes hold stubs.
+pub(crate) struct Cold {
+    pub(super) bucket: Arc<Bucket>,
+    pub(super) store: Arc<Store>,
+    pub(super) clock: SharedClock,
+    random: SharedRandom,
+    pub(super) audited: Mutex<HashMap<VolumeId, Audited>>,
+    /// The first bad object that a read of each volume has met. A full verification clears it.
+    pub(super) read_problems: Mutex<HashMap<VolumeId, String>>,
+    /// The memory budget of reads. It is separate so that a slow bucket delays nothing else.
+    pub budget: Arc<Semaphore>,
+}
+
+impl Cold {
+    pub(super) fn new(
+        bucket: Arc<Bucket>,
+        store: Arc<Store>,
+        clock: SharedClock,
+        random: SharedRandom,
+    ) -> Self {
+        if store.infos().iter().any(|info| info.needles > 0) {
+            bucket.expect_objects();
+        }
+        let budget = Arc::new(Semaphore::new(TIER_READS_BYTES_MAX));
+        Self {
+            bucket,
+            store,
+            clock,
+            random,
+            audited: Mutex::default(),
+            read_problems: Mutex::default(),
+            budget,
+        }
+    }
+
+    /// Takes the needles of a fill and returns those to store now: stubs that it was given, and stubs for the
+    /// needles of an object that it has just uploaded. With `flush`, nothing keeps waiting.
+    pub async fn pack(
+        &self,
+        (volume, epoch): (VolumeId, Epoch),
+        packer: &mut Packer,
+        needles: Vec<NewNeedle>,
+        flush: bool,
+    ) -> Result<Vec<NewNeedle>, ColdError> {
+        let (mut stubs, data): (Vec<_>, Vec<_>) =
+            needles.into_iter().partition(|needle| needle.codec == STUB_CODEC);
+        packer.bytes += data.iter().map(NewNeedle::length).sum::<usize>();
+        packer.needles.extend(data);
+        let is_due = flush || packer.bytes >= OBJECT_BYTES || packer.needles.len() >= OBJECT_NEEDLES_MAX;
+        if !is_due || packer.needles.is_empty() {
+            return Ok(stubs);
+        }
+        let Packer { needles, bytes } = std::mem::take(packer);
+        let file = self
+            .store
+            .state(volume)
+            .map_or_else(|| Incarnation::from_random(self.random.u128()), |state| state.incarnation);
+        let object = ObjectName { epoch, file, nonce: self.random.u64() };
+        self.bucket
+            .put(volume, object, needles.iter().flat_map(|needle| needle.parts.clone()).collect())
+            .await?;
+        tracing::info!(%volume, %object, bytes, needles = needles.len(), "object uploaded");
+        let mut offset = 0;
+        for needle in needles {
+            let stub = Bytes::from(Stub::new(needle.codec, &needle.sums, object, offset).encode());
+            offset += needle.length;
+            let stub = NewNeedle::new(epoch, needle.key, needle.cookie, STUB_CODEC.into(), vec![stub], None);
+            stubs.push(stub.map_err(|error| ColdError::Index(error.to_string()))?);
+        }
+        Ok(stubs)
+    }
+
+    /// Fetches and verifies a range of each stub's data. Neighbours in one object share a request.
+    pub async fn fetch(
+        &self,
+        volume: VolumeId,
+        wanted: &[(Stub, Range<usize>)],
+    ) -> Vec<Result<Needle, ColdError>> {
+        let fetches: Vec<_> = runs(wanted).map(|run| self.fetch_run(volume, run)).collect();
+        stream::iter(fetches).buffered(REQUESTS_AT_ONCE).concat().await
+    }
+
+    pub(super) async fn fetch_run(
+        &self,
+        volume: VolumeId,
+        run: &[(Stub, Range<usize>)],
+    ) -> Vec<Result<Needle, ColdError>> {
+        let (Some((first, from)), Some((last, to))) = (run.first(), run.last()) else { return Vec::new() };
+        let (object, extent) = (first.object, first.extent(from).start..last.extent(to).end);
+        let fetched = match extent.is_empty() {
+            true => Ok(Bytes::new()),
+            false => self.bucket.get(volume, object, extent.clone()).await,
+        };
+        let fetched = fetched
+            .map_err(|error| if error.is_missing() { ColdError::Missing(object) } else { error.into() });
+        let cut = |(stub, range): &(Stub, Range<usize>)| {
+            let (fetched, own) = (fetched.clone()?, stub.extent(range));
+            let blocks = fetched.get((own.start - extent.start) as usize..(own.end - extent.start) as usize);
+            let blocks = fetched.slice_ref(blocks.ok_or(ColdError::Missing(object))?);
+            let within = stub.verify(range, &blocks).ok_or(ColdError::Altered(object))?;
+            Ok(Needle { codec: stub.codec, length: stub.length, data: blocks.slice(within) })
+        };
+        let needles: Vec<Result<Needle, ColdError>> = run.iter().map(cut).collect();
+        let bad = needles
+            .iter()
+            .find(|needle| matches!(needle, Err(ColdError::Missing(_) | ColdError::Altered(_))));
+        if let Some(Err(error)) = bad {
+            self.read_problems.lock().entry(volume).or_insert_with(|| {
+                tracing::error!(%volume, %error, "cold data is damaged");
+                error.to_string()
+            });
+        }
+        needles
+    }
+
+    /// Deletes the volume's objects of `epoch` and earlier.
+    pub async fn purge(&self, volume: VolumeId, epoch: Epoch) -> Result<usize, BucketError> {
+        self.bucket.delete_where(volume, &|object| object.epoch <= epoch).await
+    }
+}
+
+/// Splits ranges into runs that follow each other closely in one object.
+pub(super) fn runs(mut rest: &[(Stub, Range<usize>)]) -> impl Iterator<Item = &[(Stub, Range<usize>)]> {
+    std::iter::from_fn(move || {
+        let (first, range) = rest.first()?;
+        let Range { start, mut end } = first.extent(range);
+        let follows = |(stub, range): &&(Stub, Range<usize>)| {
+            let next = stub.extent(range);
+            let is_close = (end..=end + FETCH_GAP_BYTES_MAX).contains(&next.start);
+            end = next.end;
+            stub.object == first.object && is_close && end - start <= FETCH_BYTES_MAX
+        };
+        let (run, others) = rest.split_at(1 + rest.iter().skip(1).take_while(follows).count());
+        rest = others;
+        Some(run)
+    })
+}

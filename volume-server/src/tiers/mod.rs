@@ -1,0 +1,241 @@
+//! A volume server's part in tiering: it counts reads, serves promoted copies, and keeps data in the bucket.
+//! See docs/design/tiers.md.
+
+mod audit;
+mod cold;
+mod heat;
+mod promoted;
+mod sketch;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwapOption;
+use hay_bucket::Bucket;
+use hay_common::clock::SharedClock;
+use hay_common::ids::{Cookie, NeedleKey, VolumeId};
+use hay_common::limits::{HEARTBEAT_EVERY, TENANT_WEIGHT_MAX, VOLUME_ROOM_BYTES};
+use hay_common::random::SharedRandom;
+use hay_common::tiers::{Heat, HeatSettings, ServerTiering, Tier};
+use hay_needle::STUB_CODEC;
+use metrics::{Counter, counter};
+use tokio::sync::watch;
+
+use crate::limits::HEAT_SAVE_EVERY;
+use crate::server::stopping;
+use crate::store::{Needle, Span, Store, VolumeInfo};
+pub(crate) use audit::Verification;
+pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
+use heat::VolumeHeat;
+pub use promoted::Promoted;
+
+/// A directory's role in a process with several tiers.
+#[derive(Clone, Default)]
+pub struct TierRole {
+    /// Random, and the same for all directories of one process.
+    pub process: u128,
+    /// The process has tier settings.
+    pub configured: bool,
+    /// The directory is retired, and the masters empty it.
+    pub draining: bool,
+    /// Makes this a server of stubs, whose tier label must be `BUCKET_LABEL`.
+    pub bucket: Option<Arc<Bucket>>,
+    /// The process's promoted copies. The hot server that is not draining maintains and closes them.
+    pub promoted: Option<Arc<Promoted>>,
+}
+
+/// Identifies a needle across volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NeedleId {
+    pub volume: VolumeId,
+    pub key: NeedleKey,
+    pub cookie: Cookie,
+}
+
+/// The tiering state of one volume server.
+pub(crate) struct Tiers {
+    role: TierRole,
+    pub tier: Tier,
+    store: Arc<Store>,
+    clock: SharedClock,
+    pub cold: Option<Cold>,
+    heat: VolumeHeat,
+    /// Set by the masters while tiering is automatic.
+    settings: ArcSwapOption<HeatSettings>,
+    reads: AtomicU64,
+    promoted_reads: AtomicU64,
+    moved_bytes: AtomicU64,
+    /// The metrics of `reads` and `promoted_reads`.
+    meters: (Counter, Counter),
+}
+
+impl Tiers {
+    /// Loads the saved heat. Blocks.
+    pub fn open(
+        role: TierRole,
+        label: &str,
+        store: Arc<Store>,
+        clock: SharedClock,
+        random: SharedRandom,
+    ) -> Arc<Self> {
+        let tier = Tier::of_label(label).unwrap_or(Tier::Hot);
+        let meter = |tier: Tier| counter!("hay_tier_reads_total", "tier" => tier.name());
+        Arc::new(Self {
+            cold: role.bucket.clone().map(|bucket| Cold::new(bucket, store.clone(), clock.clone(), random)),
+            heat: VolumeHeat::load(&store),
+            role,
+            tier,
+            store,
+            clock,
+            settings: ArcSwapOption::empty(),
+            reads: AtomicU64::new(0),
+            promoted_reads: AtomicU64::new(0),
+            moved_bytes: AtomicU64::new(0),
+            meters: (meter(tier), meter(Tier::Hot)),
+        })
+    }
+
+    pub fn configure(&self, settings: Option<HeatSettings>) {
+        if self.settings.load().as_deref() != settings.as_ref() {
+            self.settings.store(settings.map(Arc::new));
+        }
+    }
+
+    /// The promoted copies, if this server's needles can have any.
+    pub fn promoted(&self) -> Option<&Arc<Promoted>> {
+        self.role.promoted.as_ref().filter(|_| self.tier != Tier::Hot)
+    }
+
+    /// The promoted copies, if this server maintains them.
+    fn maintained(&self) -> Option<&Arc<Promoted>> {
+        self.role.promoted.as_ref().filter(|_| self.tier == Tier::Hot && !self.role.draining)
+    }
+
+    /// Serves a client's read from a promoted copy, if there is an intact one.
+    pub async fn read_promoted(&self, id: NeedleId, span: Span, weight: u32) -> Option<Needle> {
+        let promoted = self.promoted()?;
+        let needle = promoted.read(id, span).await?;
+        self.promoted_reads.fetch_add(1, Ordering::Relaxed);
+        self.meters.1.increment(1);
+        promoted.count_hit(id, score(weight, needle.data.len(), needle.length));
+        Some(needle)
+    }
+
+    /// Counts a client's read of `bytes` of a needle of `length` bytes, which no promoted copy served. `whole` is
+    /// the needle, if all of it is in memory.
+    pub fn count_read(
+        self: &Arc<Self>,
+        id: NeedleId,
+        weight: u32,
+        (bytes, length): (usize, u32),
+        whole: Option<&Needle>,
+    ) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.meters.0.increment(1);
+        let guard = self.settings.load();
+        let Some(settings) = guard.as_deref().filter(|_| weight > 0) else { return };
+        let score = score(weight, bytes, length);
+        self.heat.count(id.volume, score);
+        if let Some(promoted) = self.promoted() {
+            promoted.count_miss(id, score, length, settings, || (Arc::downgrade(self), whole));
+        }
+    }
+
+    /// Reads a whole needle for promotion.
+    async fn read_whole(&self, id: NeedleId) -> Option<Needle> {
+        let stored = self.store.read(id.volume, id.key, id.cookie).await.ok()?;
+        let Some(cold) = self.cold.as_ref().filter(|_| stored.codec == STUB_CODEC) else {
+            return Some(stored);
+        };
+        let stub = decode_stub(&stored).ok()?;
+        let range = 0..stub.length as usize;
+        cold.fetch(id.volume, &[(stub, range)]).await.pop()?.ok()
+    }
+
+    pub fn count_moved(&self, bytes: u64) {
+        self.moved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        counter!("hay_tier_moved_bytes_total").increment(bytes);
+    }
+
+    /// Gives a moved volume the heat of its source, durably. Blocks.
+    pub fn inherit_heat(&self, volume: VolumeId, heat: Heat) {
+        let now_ms = self.clock.wall_ms();
+        let written_ms = if heat.is_known() { heat.written_ms } else { now_ms };
+        self.heat.set(volume, Heat { written_ms, moved_ms: now_ms, ..heat });
+        self.heat.save(&self.store);
+    }
+
+    /// Adds heat and bucket use to the volumes of a report.
+    pub fn annotate(&self, infos: &mut [VolumeInfo]) {
+        if self.settings.load().is_some() {
+            self.heat.update(infos, self.clock.wall_ms());
+        }
+        if let Some(cold) = &self.cold {
+            infos.iter_mut().for_each(|info| info.tiering.bucket = cold.usage(info.id));
+        }
+    }
+
+    pub fn report(&self) -> ServerTiering {
+        let TierRole { process, configured, draining, .. } = self.role;
+        let bucket = self.role.bucket.as_ref();
+        ServerTiering {
+            process,
+            configured,
+            draining,
+            room_bytes: Some(self.store.config().room_bytes).filter(|bytes| *bytes != VOLUME_ROOM_BYTES),
+            reads: self.reads.load(Ordering::Relaxed),
+            promoted_reads: self.promoted_reads.load(Ordering::Relaxed),
+            promoted_bytes: self.maintained().map_or(0, |promoted| promoted.used_bytes()),
+            promoted_capacity_bytes: self.maintained().map_or(0, |promoted| promoted.capacity_bytes),
+            moved_bytes: self.moved_bytes.load(Ordering::Relaxed),
+            bucket_requests: bucket.map_or(0, |bucket| bucket.requests()),
+            bucket_problem: bucket.and_then(|bucket| bucket.problem()),
+        }
+    }
+
+    /// Runs the background work until `stopped` is set.
+    pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
+        let settings = || self.settings.load().as_deref().copied();
+        let promote = async {
+            if let Some(promoted) = self.maintained() {
+                promoted.maintain(settings).await;
+            }
+        };
+        let audit = async {
+            let Some(cold) = &self.cold else { return };
+            let mut probed = None;
+            loop {
+                cold.audit_due(&mut probed, settings().map(|settings| settings.check_every)).await;
+                tokio::time::sleep(HEARTBEAT_EVERY / 2).await;
+            }
+        };
+        let save = async {
+            loop {
+                tokio::time::sleep(HEAT_SAVE_EVERY).await;
+                self.save_heat().await;
+            }
+        };
+        tokio::select! {
+            () = stopping(&mut stopped) => {}
+            _ = async { tokio::join!(promote, audit, save) } => {}
+        }
+        self.save_heat().await;
+        if let Some(promoted) = self.maintained() {
+            promoted.close().await;
+        }
+    }
+
+    async fn save_heat(self: &Arc<Self>) {
+        if self.heat.has_changed() {
+            let own = self.clone();
+            // A panic is logged where it happens, and heat is only a hint.
+            let _ = self.store.blocking(move || own.heat.save(&own.store)).await;
+        }
+    }
+}
+
+/// The heat of one read. A range counts as its fraction of the needle.
+fn score(weight: u32, bytes: usize, length: u32) -> u64 {
+    let fraction = (bytes as u64 * Heat::READ).div_ceil(u64::from(length.max(1))).clamp(1, Heat::READ);
+    fraction * u64::from(weight.min(TENANT_WEIGHT_MAX))
+}

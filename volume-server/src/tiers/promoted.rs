@@ -1,0 +1,371 @@
+//! The cache of promoted copies, which one process's warm and cold servers share.
+//!
+//! Its segments are the volumes of an unsynced store of their own. The oldest is evicted first, and its most-read
+//! needles are appended again. See docs/design/tiers.md.
+
+use std::cmp::Reverse;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use hay_common::clock::SharedClock;
+use hay_common::disk::SharedDisk;
+use hay_common::ids::{ClusterId, Cookie, Epoch, NeedleKey, VolumeId};
+use hay_common::limits::{HEARTBEAT_EVERY, LIST_NEEDLES_PAGE_MAX, MIB, VOLUME_BYTES_MAX};
+use hay_common::model::{Durability, SizeClass, VolumeState};
+use hay_common::random::SharedRandom;
+use hay_common::tiers::HeatSettings;
+use hay_needle::record_len;
+use tokio::sync::{Mutex, Semaphore, mpsc};
+
+use super::sketch::{READ, Sketch};
+use super::{NeedleId, Tiers};
+use crate::limits::{
+    PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_HELD_BYTES_MAX, PROMOTIONS_WAITING_MAX,
+    SKETCH_COUNTERS_MAX, TIER_READS_BYTES_MAX,
+};
+use crate::store::{
+    AppendError, Located, Name, Needle, NewNeedle, ReadError, Span, Store, StoreConfig, StoreError,
+    VolumeInfo,
+};
+
+const EPOCH: Epoch = Epoch(1);
+/// Needles appended together, unless they reach a MiB first.
+const BATCH_NEEDLES: usize = 64;
+
+/// A needle that waits to be promoted.
+struct Promotion {
+    id: NeedleId,
+    origin: Weak<Tiers>,
+    /// Its data, if the read that promoted it had all of it.
+    held: Option<Needle>,
+}
+
+/// Disposable copies of frequently read needles.
+pub struct Promoted {
+    store: Arc<Store>,
+    clock: SharedClock,
+    pub(super) capacity_bytes: u64,
+    sketch: Arc<Sketch>,
+    /// The highest count that the last eviction dropped for lack of space. A new needle must exceed it.
+    threshold: AtomicU16,
+    /// Oldest first.
+    segments: ArcSwap<Vec<VolumeId>>,
+    queue: mpsc::Sender<Promotion>,
+    waiting: Mutex<mpsc::Receiver<Promotion>>,
+    budget: Arc<Semaphore>,
+}
+
+/// A needle's name in the cache. The same key and cookie in another volume is another needle.
+fn name_of(id: NeedleId) -> (NeedleKey, Cookie) {
+    (NeedleKey(id.key.0 ^ u128::from(id.volume.0)), id.cookie)
+}
+
+impl Promoted {
+    /// Opens the cache in `dir`, and drops the segments that a crash has damaged. Blocks.
+    ///
+    /// # Errors
+    /// If the directory is unusable. Its contents can safely be deleted.
+    pub fn open(
+        dir: PathBuf,
+        capacity_bytes: u64,
+        cluster: ClusterId,
+        disk: SharedDisk,
+        clock: SharedClock,
+        random: SharedRandom,
+    ) -> Result<Arc<Self>, StoreError> {
+        let config =
+            StoreConfig { durability: Durability::Async, reserve_bytes: 0, ..StoreConfig::new(dir, cluster) };
+        // The metrics of volumes must not count copies.
+        let open = || Store::open(config, disk, clock.clone(), random);
+        let store = metrics::with_local_recorder(&metrics::NoopRecorder, open)?;
+        let damaged = store.infos().into_iter().filter(|info| info.read_only.is_some() || info.incomplete);
+        for id in damaged.map(|info| info.id).chain(store.broken().iter().map(|broken| broken.id)) {
+            store.discard(id)?;
+        }
+        let counters =
+            usize::try_from(capacity_bytes / 256).unwrap_or(usize::MAX).clamp(1 << 18, SKETCH_COUNTERS_MAX);
+        let (queue, waiting) = mpsc::channel(PROMOTIONS_WAITING_MAX);
+        Ok(Arc::new(Self {
+            segments: ArcSwap::from_pointee(store.infos().iter().map(|info| info.id).collect()),
+            store: Arc::new(store),
+            clock,
+            capacity_bytes,
+            sketch: Arc::new(Sketch::new(counters)),
+            threshold: AtomicU16::new(0),
+            queue,
+            waiting: Mutex::new(waiting),
+            budget: Arc::new(Semaphore::new(TIER_READS_BYTES_MAX)),
+        }))
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.store.infos().iter().map(|info| info.size_bytes).sum()
+    }
+
+    /// The memory budget of streamed reads.
+    pub(crate) fn budget(&self) -> &Arc<Semaphore> {
+        &self.budget
+    }
+
+    async fn locate(&self, (key, cookie): (NeedleKey, Cookie)) -> Option<(VolumeId, Located)> {
+        for segment in self.segments.load_full().iter().rev() {
+            if let Ok(located) = self.store.locate(*segment, key, cookie).await {
+                return Some((*segment, located));
+            }
+        }
+        None
+    }
+
+    /// An upper bound on the length of the needle's copy, if it has one.
+    pub(crate) async fn length_max(&self, id: NeedleId) -> Option<u32> {
+        self.locate(name_of(id)).await.map(|(_, located)| located.length_max())
+    }
+
+    pub(super) async fn read(&self, id: NeedleId, span: Span) -> Option<Needle> {
+        let (segment, located) = self.locate(name_of(id)).await?;
+        match located.read(span).await {
+            Ok(needle) => Some(needle),
+            Err(ReadError::Corrupt { .. } | ReadError::Io { .. }) => {
+                // The disk is suspect, so drop the whole segment. Its needles are promoted again when they are read.
+                self.drop_segment(segment).await;
+                None
+            }
+            Err(_) => None,
+        }
+    }
+
+    pub(super) fn count_hit(&self, id: NeedleId, score: u64) {
+        self.sketch.add(name_of(id), score);
+    }
+
+    /// Counts a read of a needle without a copy, and queues the needle if it is now read often enough.
+    pub(super) fn count_miss<'a>(
+        &self,
+        id: NeedleId,
+        score: u64,
+        length: u32,
+        settings: &HeatSettings,
+        source: impl FnOnce() -> (Weak<Tiers>, Option<&'a Needle>),
+    ) {
+        let count = self.sketch.add(name_of(id), score);
+        let is_due = settings.promote_reads > 0
+            && u64::from(count) >= u64::from(settings.promote_reads) * u64::from(READ)
+            && count > self.threshold.load(Ordering::Relaxed);
+        if is_due
+            && u64::from(length) <= self.capacity_bytes / 8
+            && let Ok(slot) = self.queue.try_reserve()
+        {
+            let (origin, whole) = source();
+            // Copy the data, because it may be part of a much larger buffer.
+            let copy = |needle: &Needle| Needle { data: Bytes::copy_from_slice(&needle.data), ..*needle };
+            slot.send(Promotion {
+                id,
+                origin,
+                held: whole.filter(|needle| needle.data.len() <= PROMOTION_HELD_BYTES_MAX).map(copy),
+            });
+        }
+    }
+
+    /// Promotes queued needles, ages the counts and evicts old segments, forever.
+    pub(super) async fn maintain(&self, settings: impl Fn() -> Option<HeatSettings>) {
+        let mut waiting = self.waiting.lock().await;
+        let mut halved = self.clock.monotonic();
+        loop {
+            let mut queued = Vec::new();
+            // A timeout leaves the batch empty.
+            let _ =
+                tokio::time::timeout(HEARTBEAT_EVERY, waiting.recv_many(&mut queued, BATCH_NEEDLES)).await;
+            let Some(settings) = settings() else { continue };
+            let began = self.clock.monotonic();
+            if began.saturating_sub(halved) >= settings.promote_window {
+                halved = began;
+                let sketch = self.sketch.clone();
+                // Halving cannot fail.
+                let _ = self.store.blocking(move || sketch.halve()).await;
+                self.threshold.store(self.threshold.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
+            }
+            match self.promote(queued).await {
+                Ok(bytes) => {
+                    let least = Duration::from_micros(
+                        bytes.saturating_mul(1_000_000) / settings.move_bytes_per_s.max(1),
+                    );
+                    tokio::time::sleep(least.saturating_sub(self.clock.monotonic().saturating_sub(began)))
+                        .await;
+                }
+                Err(error) => {
+                    tracing::warn!(error, "promotion failed");
+                    tokio::time::sleep(HEARTBEAT_EVERY).await;
+                    let _ = self
+                        .blocking(|store| {
+                            store.refresh_space();
+                            Ok(())
+                        })
+                        .await;
+                }
+            }
+        }
+    }
+
+    /// Returns the bytes written, including those that evictions appended again.
+    async fn promote(&self, queued: Vec<Promotion>) -> Result<u64, String> {
+        let mut written = self.make_room(0).await?;
+        let mut batch: Vec<NewNeedle> = Vec::new();
+        let mut queued = queued.into_iter().peekable();
+        while let Some(Promotion { id, origin, held }) = queued.next() {
+            let name = name_of(id);
+            if !batch.iter().any(|needle| (needle.key, needle.cookie) == name)
+                && self.locate(name).await.is_none()
+            {
+                let needle = match (held, origin.upgrade()) {
+                    (None, Some(origin)) => origin.read_whole(id).await,
+                    (held, _) => held,
+                };
+                batch.extend(needle.and_then(|needle| new_needle(name, needle)));
+            }
+            let bytes = batch_bytes(&batch);
+            if bytes >= MIB as u64 || bytes > 0 && queued.peek().is_none() {
+                let count = batch.len() as u64;
+                written += bytes + self.make_room(bytes).await?;
+                self.append(std::mem::take(&mut batch)).await?;
+                metrics::counter!("hay_tier_promotions_total").increment(count);
+            }
+        }
+        metrics::gauge!("hay_tier_promoted_bytes").set(self.used_bytes() as f64);
+        Ok(written)
+    }
+
+    fn segment_bytes(&self) -> u64 {
+        (self.capacity_bytes / PROMOTED_SEGMENTS).min(VOLUME_BYTES_MAX / 2)
+    }
+
+    /// Evicts segments until `bytes` fit, and those that are too old. Returns the bytes appended again.
+    async fn make_room(&self, bytes: u64) -> Result<u64, String> {
+        let mut written = 0;
+        // Each eviction frees a quarter of a segment or more, so this many rounds free most of the cache.
+        for _ in 0..8 * PROMOTED_SEGMENTS {
+            let infos = self.store.infos();
+            let Some(oldest) = infos.first() else { break };
+            // Leave space for the needles that an eviction keeps, and for index checkpoints.
+            let largest = infos.iter().map(|info| info.size_bytes).max().unwrap_or(0);
+            let used: u64 = infos.iter().map(|info| info.size_bytes + 32 * info.needles + (16 << 10)).sum();
+            let is_full = used + bytes + largest + MIB as u64 > self.capacity_bytes;
+            let age = Duration::from_millis(self.clock.wall_ms().saturating_sub(oldest.made_ms));
+            if !is_full && age < PROMOTED_SEGMENT_AGE_MAX {
+                break;
+            }
+            written += self.evict(oldest).await?;
+        }
+        Ok(written)
+    }
+
+    async fn evict(&self, segment: &VolumeInfo) -> Result<u64, String> {
+        let id = segment.id;
+        let kept = self.append_most_read(segment).await;
+        self.drop_segment(id).await;
+        kept
+    }
+
+    /// Appends a segment's most-read needles to a newer one, up to three quarters of its size.
+    async fn append_most_read(&self, segment: &VolumeInfo) -> Result<u64, String> {
+        let id = segment.id;
+        self.blocking(move |store| store.seal(id, EPOCH)).await?;
+        let (mut names, mut from) = (Vec::<(u16, Name)>::new(), Some(0));
+        while let Some(at) = from {
+            let page = self.blocking(move |store| Ok(store.names(id, at, LIST_NEEDLES_PAGE_MAX))).await?;
+            let page = page.map_err(|error| error.to_string())?;
+            names.extend(page.names.into_iter().map(|name| (self.sketch.count((name.0, name.1)), name)));
+            from = page.next;
+        }
+        names.sort_by_key(|(count, _)| Reverse(*count));
+        let (mut kept, mut batch, mut threshold) = (0, Vec::new(), 0);
+        for (count, (key, cookie, length)) in names {
+            if count < READ || kept + record_len(length) > segment.size_bytes / 4 * 3 {
+                threshold = count;
+                break;
+            }
+            kept += record_len(length);
+            batch.extend(
+                self.store
+                    .read(id, key, cookie)
+                    .await
+                    .ok()
+                    .and_then(|needle| new_needle((key, cookie), needle)),
+            );
+            if batch.len() >= BATCH_NEEDLES || batch_bytes(&batch) >= MIB as u64 {
+                self.append(std::mem::take(&mut batch)).await?;
+            }
+        }
+        self.threshold.store(threshold, Ordering::Relaxed);
+        self.append(batch).await.map(|()| kept)
+    }
+
+    async fn drop_segment(&self, id: VolumeId) {
+        self.segments
+            .rcu(|segments| segments.iter().copied().filter(|other| *other != id).collect::<Vec<_>>());
+        if let Err(error) = self.blocking(move |store| store.discard(id)).await {
+            tracing::warn!(segment = %id, error, "segment of promoted copies not deleted");
+        }
+    }
+
+    /// Appends to the newest segment, or to a new one if that is full.
+    async fn append(&self, needles: Vec<NewNeedle>) -> Result<(), String> {
+        if needles.is_empty() {
+            return Ok(());
+        }
+        let newest = self.store.infos().pop();
+        let has_space = |info: &VolumeInfo| {
+            info.state == VolumeState::Writable
+                && info.read_only.is_none()
+                && info.size_bytes < self.segment_bytes()
+        };
+        let id = match newest {
+            Some(info) if has_space(&info) => info.id,
+            full => {
+                let id = VolumeId(full.as_ref().map_or(0, |info| info.id.0) + 1);
+                self.blocking(move |store| {
+                    full.map_or(Ok(()), |info| store.seal(info.id, EPOCH))?;
+                    store.refresh_space();
+                    store.create(id, EPOCH, SizeClass::Large)
+                })
+                .await?;
+                self.segments.rcu(|segments| [segments.as_slice(), &[id]].concat());
+                id
+            }
+        };
+        let mut errors = self.store.append(id, needles).await.into_iter().filter_map(Result::err);
+        errors
+            .find(|error| !matches!(error, AppendError::Exists { .. }))
+            .map_or(Ok(()), |error| Err(error.to_string()))
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, String> {
+        let store = self.store.clone();
+        let done = self.store.blocking(move || work(&store)).await;
+        done.map_err(|error| error.to_string())?.map_err(|error| error.in_words())
+    }
+
+    pub(super) async fn close(&self) {
+        // After a failure, the next start drops the segment that was open.
+        let _ = self
+            .blocking(|store| {
+                store.close();
+                Ok(())
+            })
+            .await;
+    }
+}
+
+fn new_needle((key, cookie): (NeedleKey, Cookie), needle: Needle) -> Option<NewNeedle> {
+    NewNeedle::new(EPOCH, key, cookie, needle.codec.into(), vec![needle.data], None).ok()
+}
+
+fn batch_bytes(batch: &[NewNeedle]) -> u64 {
+    batch.iter().map(|needle| record_len(needle.length)).sum()
+}
