@@ -10,3 +10,6 @@ pub const VOLUMES_ASKED_AT_ONCE: usize = 1_000;
 
 /// Maximum number of volumes scanned concurrently for backups.
 pub const BACKUP_LOOKS_MAX: usize = 8;
+
+/// Interval at which `hay volume move --wait` polls its job.
+pub const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -112,6 +112,9 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
         Command::Bench(BenchArgs { part: Some(BenchPart::Auth(args)), .. }) => {
             hay_bench::run_auth(&args, out, &SystemClock::shared(), &random()?)
         }
+        Command::Bench(BenchArgs { part: Some(BenchPart::Tiers(args)), .. }) => {
+            hay_bench::tiers::run_standalone(&args, out, &SystemClock::shared())
+        }
         Command::Bench(BenchArgs { part: Some(BenchPart::Sharing(args)), .. }) => {
             hay_bench::run_sharing(&args, &context(&global, out)?)
         }
@@ -174,6 +177,11 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
             block_on(offline::go_on_alone(args, out, (random()?, SystemClock::shared())))
         }
         Command::Cluster(ClusterCommand::NewKey { file }) => admin::new_cluster_key(&file, out),
+        Command::Tier(command) => block_on(admin::tier(command, context(&global, out)?)),
+        Command::Job(command) => block_on(admin::job(command, context(&global, out)?)),
+        Command::Volume(VolumeCommand::Move(args)) => {
+            block_on(admin::volume_move(args, context(&global, out)?))
+        }
         Command::Volume(VolumeCommand::List { lacking }) => {
             block_on(admin::volume_list(lacking, context(&global, out)?))
         }

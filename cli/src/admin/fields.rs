@@ -1,7 +1,9 @@
 //! Formats fields of JSON responses for display. A missing field is shown as a dash, so older servers cause
 //! no errors.
 
+use hay_command::{Exit, Output, Stop};
 use hay_common::text::shown;
+use serde::Serialize;
 use serde_json::Value;
 
 /// Looks up a nested field.
@@ -39,4 +41,17 @@ pub fn table(head: &[&str]) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(head);
     table
+}
+
+/// Prints `value` as JSON, or as the text that `describe` makes of it.
+pub fn print<T: Serialize>(
+    out: Output,
+    value: &T,
+    describe: impl FnOnce(&T) -> String,
+) -> Result<Exit, Stop> {
+    match out.json() {
+        true => out.value(value)?,
+        false => out.line(describe(value))?,
+    }
+    Ok(Exit::Ok)
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use hay_common::units::parse_duration;
 
+use super::MoveArgs;
+
 /// `hay cluster …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClusterCommand {
@@ -313,6 +315,8 @@ seal`) and volumes without garbage. Contents removed by `hay rm` become garbage 
 
 Compaction verifies all the data it reads, so the exit codes are those of `hay volume verify`.")]
     Compact(ChoreArgs),
+    /// Move a volume to another tier, or one of its replicas to another server
+    Move(MoveArgs),
 }
 
 /// Size class of the contents that a volume stores.

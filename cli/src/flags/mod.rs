@@ -13,6 +13,7 @@ mod people;
 mod permissions;
 mod shares;
 mod tenants;
+mod tiers;
 mod uploads;
 mod usage;
 
@@ -41,6 +42,7 @@ pub use people::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand}
 pub use permissions::{GranteeArgs, PermissionCommand};
 pub use shares::{ImportArgs, ShareArgs, ShareCommand, SharedContentsArgs};
 pub use tenants::{KeyCommand, Limit, QuotaArgs, TenantCommand};
+pub use tiers::{JobArgs, JobCommand, MoveArgs, TierCommand};
 pub use uploads::UploadCommand;
 pub use usage::{UsageArgs, UsageCommand, UsageReportArgs};
 
@@ -200,9 +202,15 @@ pub enum Command {
     /// Show cluster status and manage masters, filers and volume servers
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// List, create, seal, verify, compact and repair volumes
+    /// List, create, seal, verify, compact, repair and move volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Show the hot, warm and cold storage tiers, and what will move between them
+    #[command(subcommand)]
+    Tier(TierCommand),
+    /// List, pause, resume and cancel moves of volumes
+    #[command(subcommand)]
+    Job(JobCommand),
     /// Wait until the server is ready
     Wait(WaitArgs),
     /// Benchmark the server against the machine's raw performance
@@ -234,7 +242,7 @@ fn asks_a_gateway(path: &[&str]) -> bool {
         | ["cluster", "new-key"] => false,
         ["encryption", "new-master-key"] => false,
         ["filer", "convert" | "restore" | "restored" | "find-backup" | "shared-content"] => false,
-        ["bench", "store" | "paths" | "auth"] => false,
+        ["bench", "store" | "paths" | "auth" | "tiers"] => false,
         _ => !serves(path),
     }
 }

@@ -29,6 +29,7 @@ mod shares;
 mod tenants;
 #[cfg(test)]
 mod tests;
+mod tiers;
 mod uploads;
 mod usage;
 

@@ -87,6 +87,27 @@ pub fn chore(volume: u64, chore: &str) -> String {
     format!("{VOLUMES}/{volume}/{chore}")
 }
 
+/// The status of the storage tiers.
+pub const TIERS: &str = "/api/nfs/tiers";
+/// The moves that would start now.
+pub const TIER_PLAN: &str = "/api/nfs/tiers/plan";
+/// The tiers that hold a file.
+pub fn file_tier(path: &RemotePath) -> String {
+    format!("{TIERS}/file?path=%2F{}", encode_query(path.as_str()))
+}
+
+/// Moves a volume to a tier or a volume server.
+pub fn move_volume(volume: u32, to: &str, dry_run: bool) -> String {
+    format!("{VOLUMES}/{volume}/move?to={}&dry_run={dry_run}", encode_query(to))
+}
+
+/// The moves in progress.
+pub const JOBS: &str = "/api/nfs/jobs";
+/// An action on a move: `pause`, `resume` or `cancel`.
+pub fn job_action(job: u64, action: &str, dry_run: bool) -> String {
+    format!("{JOBS}/{job}/{action}?dry_run={dry_run}")
+}
+
 /// A membership change. `kind` is `master` or `filer`, and `change` is `add` or `remove`.
 pub fn members(kind: &str, change: &str, name: &str, dry_run: bool) -> String {
     format!("/api/nfs/{kind}s/{change}?{kind}={}&dry_run={dry_run}", encode_query(name))

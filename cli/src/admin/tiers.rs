@@ -1,0 +1,161 @@
+//! `hay tier status`, `show` and `plan`.
+
+use hay_command::{Context, Exit, Stop};
+use hay_common::text::shown;
+use hay_common::tiers::{JobList, Tier, TierStatus, TierUsage};
+use hay_common::units::show_bytes;
+use hay_http_client::remote::RemotePath;
+use serde_json::Value;
+
+use super::fields::{at, list, print, table, text};
+use crate::flags::TierCommand;
+
+const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatically.\n\
+                           To turn it on, configure storage.tiers; see docs/tiering.md.";
+
+/// Runs a `hay tier` command.
+pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, Stop> {
+    let Context { client, out, .. } = context;
+    match command {
+        TierCommand::Status => print(out, &client.tier_status().await?, status_text),
+        TierCommand::Plan => print(out, &client.tier_plan().await?, plan_text),
+        TierCommand::Show { path } => {
+            let path = RemotePath::parse(&path)?;
+            let file =
+                client.file_tier(&path).await.map_err(|error| Stop::from(error).about(&path.shown()))?;
+            print(out, &file, file_text)
+        }
+    }
+}
+
+fn status_text(status: &TierStatus) -> String {
+    let mut rows = table(&["TIER", "SERVERS", "VOLUMES", "USED", "CAPACITY", "PROMOTED", "READS", "SHARE"]);
+    rows.add_rows(status.tiers.iter().map(usage_row));
+    let mut lines = vec![rows.trim_fmt(), String::new()];
+    if !status.automatic {
+        lines.push(TIERING_OFF.to_owned());
+    }
+    lines.push(format!("moves in progress  {}", status.jobs));
+    lines.push(format!("moved so far       {}", show_bytes(status.moved_bytes)));
+    lines.push(format!("bucket requests    {}", status.bucket_requests));
+    lines.extend(status.problems.iter().map(|problem| format!("problem: {}", shown(problem))));
+    lines.join("\n")
+}
+
+fn usage_row(usage: &TierUsage) -> Vec<String> {
+    let fullness =
+        usage.capacity_bytes.and_then(|capacity| usage.used_bytes.saturating_mul(100).checked_div(capacity));
+    let fullness = fullness.map(|percent| format!(" ({percent} %)")).unwrap_or_default();
+    vec![
+        usage.tier.to_string(),
+        usage.servers.to_string(),
+        usage.volumes.to_string(),
+        format!("{}{fullness}", show_bytes(usage.used_bytes)),
+        usage.capacity_bytes.map_or_else(|| "unlimited".to_owned(), show_bytes),
+        if usage.tier == Tier::Hot { show_bytes(usage.promoted_bytes) } else { "-".to_owned() },
+        usage.reads.to_string(),
+        format!("{:.1} %", usage.read_share * 100.0),
+    ]
+}
+
+fn plan_text(plan: &JobList) -> String {
+    if plan.jobs.is_empty() {
+        return "no volume would move now".to_owned();
+    }
+    let mut rows = table(&["VOLUME", "FROM", "TO", "SIZE", "REASON"]);
+    for job in &plan.jobs {
+        let reason = job.reason.map_or("-", |reason| reason.describe());
+        let problem = job.problem.as_deref().map(|problem| format!("; {}", shown(problem)));
+        rows.add_row([
+            job.volume.to_string(),
+            job.from.to_string(),
+            job.to.to_string(),
+            show_bytes(job.total_bytes),
+            format!("{reason}{}", problem.unwrap_or_default()),
+        ]);
+    }
+    let more = if plan.more { "\nmore moves are planned than are listed" } else { "" };
+    format!("{}{more}", rows.trim_fmt())
+}
+
+fn file_text(file: &Value) -> String {
+    let in_tier = |tier: Tier| {
+        let bytes = at(file, &["bytes", tier.name()])?.as_u64().filter(|bytes| *bytes > 0)?;
+        Some(format!("{} {tier}", show_bytes(bytes)))
+    };
+    let joined = |parts: Vec<String>| if parts.is_empty() { "-".to_owned() } else { parts.join(", ") };
+    let bytes = joined(Tier::ALL.into_iter().filter_map(in_tier).collect());
+    let volumes = joined(list(file, &["volumes"]).iter().map(Value::to_string).collect());
+    format!(
+        "path     {}\ntier     {}\nbytes    {bytes}\nvolumes  {volumes}",
+        text(file, "path"),
+        text(file, "tier")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::tiers::{Job, JobState, MoveReason};
+    use serde_json::json;
+
+    use super::super::jobs::tests::{job_in, words};
+    use super::*;
+
+    fn status(automatic: bool) -> TierStatus {
+        let hot = TierUsage {
+            tier: Tier::Hot,
+            servers: 1,
+            volumes: 4,
+            capacity_bytes: Some(800),
+            used_bytes: 600,
+            promoted_bytes: 100,
+            reads: 7,
+            read_share: 0.875,
+        };
+        let cold = TierUsage { tier: Tier::Cold, capacity_bytes: None, reads: 1, read_share: 0.125, ..hot };
+        let problems = vec!["the bucket is unreachable".to_owned()];
+        TierStatus {
+            automatic,
+            tiers: vec![hot, cold],
+            jobs: 2,
+            moved_bytes: 900,
+            bucket_requests: 5,
+            problems,
+        }
+    }
+
+    #[test]
+    fn the_status_has_a_row_for_each_tier_and_names_problems() {
+        let expected = [
+            "TIER SERVERS VOLUMES USED CAPACITY PROMOTED READS SHARE",
+            "hot 1 4 600 B (75 %) 800 B 100 B 7 87.5 %",
+            "cold 1 4 600 B unlimited - 1 12.5 %",
+            "",
+            "moves in progress 2",
+            "moved so far 900 B",
+            "bucket requests 5",
+            "problem: the bucket is unreachable",
+        ];
+        assert_eq!(words(&status_text(&status(true))), expected);
+        assert!(status_text(&status(false)).contains("Tiering is off"));
+    }
+
+    #[test]
+    fn the_plan_gives_a_reason_for_each_move() {
+        assert_eq!(plan_text(&JobList { jobs: Vec::new(), more: false }), "no volume would move now");
+        let jobs = vec![Job { id: None, ..job_in(JobState::Planned) }];
+        let lines = words(&plan_text(&JobList { jobs, more: true }));
+        assert_eq!(lines[1], format!("3 hot warm 800 B {}", MoveReason::Idle.describe()));
+        assert_eq!(lines[2], "more moves are planned than are listed");
+    }
+
+    #[test]
+    fn a_file_shows_only_the_tiers_that_hold_its_bytes() {
+        let bytes = json!({ "hot": 10, "warm": 0, "cold": 20 });
+        let file = json!({ "path": "/a", "tier": "cold", "bytes": bytes, "volumes": [3, 5] });
+        assert_eq!(
+            file_text(&file),
+            "path     /a\ntier     cold\nbytes    10 B hot, 20 B cold\nvolumes  3, 5"
+        );
+    }
+}

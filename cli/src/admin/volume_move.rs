@@ -1,0 +1,188 @@
+//! `hay volume move`: starts a move and optionally follows it to its end.
+
+use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::error::ErrorCode;
+use hay_common::text::shown;
+use hay_common::tiers::{Job, JobState, Tier};
+use hay_common::units::show_bytes;
+use serde_json::Value;
+
+use super::fields::{list, print, text};
+use crate::flags::MoveArgs;
+use crate::limits::MOVE_POLL_INTERVAL;
+
+/// Starts the move and, with `--wait`, reports whether the volume arrived.
+pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, Stop> {
+    let job = context.client.move_volume(args.id, &args.to, args.dry_run).await?;
+    let what = format!("volume {} ({})", job.volume, show_bytes(job.total_bytes));
+    let route = format!("from {} to {}", job.from, shown(&args.to));
+    let line = match job.id.filter(|_| !args.dry_run) {
+        None => format!("{what} would move {route}"),
+        Some(id) if args.wait => {
+            wait(id, &args, &context).await?;
+            format!("{what} has moved {route}")
+        }
+        Some(id) => format!("{what} is moving {route} as job {id}; see `hay job list`"),
+    };
+    print(context.out, &job, |_| line)
+}
+
+async fn wait(id: u64, args: &MoveArgs, context: &Context) -> Result<(), Stop> {
+    let progress = if context.out.json() { Progress::hidden() } else { Progress::new("moving") };
+    let mut watch = Watch { progress, done_bytes: 0, total_bytes: 0, problem: None };
+    let followed = watch.follow(id, args, context).await;
+    watch.progress.finish();
+    let cause = match followed.map_err(|stop| stop.about(&format!("job {id} may still be running")))? {
+        Outcome::Arrived => return Ok(()),
+        Outcome::Removed => "the volume was removed, as happens when it is sealed and empty".to_owned(),
+        Outcome::Elsewhere => {
+            let problem =
+                watch.problem.map(|problem| format!(" (last problem: {problem})")).unwrap_or_default();
+            format!("job {id} was cancelled or failed{problem}; see `hay volume show {}`", args.id)
+        }
+    };
+    let message = format!("volume {} did not arrive at {}: {cause}", args.id, shown(&args.to));
+    Err(Stop { exit: Exit::Failed, code: "move_failed".into(), message })
+}
+
+/// Where a volume is, compared with the destination of its move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Arrived,
+    Elsewhere,
+    Removed,
+}
+
+/// What has been shown of a move so far.
+struct Watch {
+    progress: Progress,
+    done_bytes: u64,
+    total_bytes: u64,
+    problem: Option<String>,
+}
+
+impl Watch {
+    /// Polls until job `id` is no longer listed.
+    async fn follow(&mut self, id: u64, args: &MoveArgs, context: &Context) -> Result<Outcome, Stop> {
+        let mut outcome = Outcome::Elsewhere;
+        loop {
+            let listed = context.client.jobs().await?;
+            let entries = || listed.jobs.iter().filter(|job| job.id == Some(id));
+            let copy = entries().find(|job| job.state != JobState::Releasing);
+            self.show_problem(entries().find_map(problem_of), context);
+            match copy {
+                Some(copy) => self.show_progress(copy),
+                // Check before the release ends, because the masters may move the volume again right after.
+                None if outcome != Outcome::Arrived => outcome = locate(args, context).await?,
+                None => {}
+            }
+            // A truncated list may omit a job that is still running.
+            if entries().next().is_none() && (!listed.more || outcome != Outcome::Elsewhere) {
+                return Ok(outcome);
+            }
+            tokio::time::sleep(MOVE_POLL_INTERVAL).await;
+        }
+    }
+
+    fn show_progress(&mut self, job: &Job) {
+        self.progress.expect(job.total_bytes.saturating_sub(self.total_bytes));
+        self.total_bytes = self.total_bytes.max(job.total_bytes);
+        // The count restarts with each replica, and after a pause or a failure.
+        if job.done_bytes < self.done_bytes {
+            self.progress.take_back();
+            self.done_bytes = 0;
+        }
+        self.progress.advance(job.done_bytes - self.done_bytes);
+        self.done_bytes = job.done_bytes;
+    }
+
+    fn show_problem(&mut self, problem: Option<String>, context: &Context) {
+        if let Some(problem) = problem.filter(|problem| self.problem.as_ref() != Some(problem)) {
+            self.progress.say(|| context.out.note(format_args!("hay: {problem}")));
+            self.problem = Some(problem);
+        }
+    }
+}
+
+fn problem_of(job: &Job) -> Option<String> {
+    let paused = || (job.state == JobState::Paused).then(|| "the move is paused".to_owned());
+    job.problem.as_deref().map(shown).or_else(paused)
+}
+
+async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, Stop> {
+    match context.client.volume(args.id).await {
+        Ok(volume) if is_at(&volume, &args.to) => Ok(Outcome::Arrived),
+        Ok(_) => Ok(Outcome::Elsewhere),
+        Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(Outcome::Removed),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether the volume is in the tier `to`, or has a complete replica on the server `to`.
+fn is_at(volume: &Value, to: &str) -> bool {
+    if let Some(tier) = Tier::of_label(&to.to_ascii_lowercase()) {
+        return Tier::of_label(&text(volume, "tier")) == Some(tier);
+    }
+    list(volume, &["members"]).iter().any(|member| {
+        let is_named = text(member, "address") == to || text(member, "node").eq_ignore_ascii_case(to);
+        is_named && member.get("filling").and_then(Value::as_bool) != Some(true)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::jobs::tests::{job_in, serve};
+    use super::*;
+
+    fn listed(jobs: &[Job]) -> Value {
+        json!({ "jobs": jobs, "more": false })
+    }
+
+    /// Runs `hay volume move 3 --to warm --wait`, and checks that it consumes all of `polls`.
+    async fn wait_through(polls: &[Value]) -> Result<Exit, Stop> {
+        let (context, log) = serve(&[&[json!(job_in(JobState::Sealing))], polls].concat()).await;
+        let args = MoveArgs { id: 3, to: "warm".to_owned(), wait: true, dry_run: false };
+        let ended = volume_move(args, context).await;
+        assert!(log.lock()[0].head.starts_with("POST /api/nfs/volumes/3/move?to=warm&dry_run=false "));
+        assert_eq!(log.lock().len(), 1 + polls.len());
+        ended
+    }
+
+    #[tokio::test]
+    async fn waiting_ends_when_the_job_is_no_longer_listed() {
+        let next_move = Job { id: Some(13), ..job_in(JobState::Copying) };
+        let polls = [
+            listed(&[job_in(JobState::Copying)]),
+            listed(&[job_in(JobState::Releasing)]),
+            json!({ "tier": "warm" }),
+            listed(&[next_move]),
+        ];
+        assert_eq!(wait_through(&polls).await, Ok(Exit::Ok));
+    }
+
+    #[tokio::test]
+    async fn a_move_that_ends_elsewhere_fails_with_its_last_problem() {
+        let blocked = Job { problem: Some("the target is full".to_owned()), ..job_in(JobState::Waiting) };
+        let stop =
+            wait_through(&[listed(&[blocked]), listed(&[]), json!({ "tier": "hot" })]).await.unwrap_err();
+        assert_eq!((stop.exit, stop.code.as_str()), (Exit::Failed, "move_failed"));
+        assert!(stop.message.contains("the target is full"), "{}", stop.message);
+    }
+
+    #[tokio::test]
+    async fn a_truncated_list_does_not_end_the_wait() {
+        let truncated = json!({ "jobs": [], "more": true });
+        let polls = [truncated, json!({ "tier": "hot" }), listed(&[]), json!({ "tier": "warm" })];
+        assert_eq!(wait_through(&polls).await, Ok(Exit::Ok));
+    }
+
+    #[test]
+    fn a_replica_has_arrived_once_it_is_complete() {
+        let volume =
+            |filling: bool| json!({ "members": [{ "node": "ab", "address": "b:1", "filling": filling }] });
+        assert!(is_at(&volume(false), "b:1") && is_at(&volume(false), "ab"));
+        assert!(!is_at(&volume(true), "b:1") && !is_at(&volume(false), "c:1"));
+    }
+}
