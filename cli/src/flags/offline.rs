@@ -397,9 +397,9 @@ File types:
 
 A needle is the stored form of a small file or of one chunk of a large file. It is identified by a key
 (the first half of the content's SHA-256) and a random cookie. --extract writes the stored bytes: the
-content itself for codec 0, or input for `zstd -d` for codec 1. Needles are written and synced in
-batches. A tombstone deletes a needle, whose bytes remain as garbage until compaction. See
-docs/formats/volume.md for the format.
+content itself for codec 0, or input for `zstd -d` for codec 1. Codec 255 is a stub, which locates a
+needle in the cold tier's bucket. Needles are written and synced in batches. A tombstone deletes a needle,
+whose bytes remain as garbage until compaction. See docs/formats/volume.md for the format.
 
 The command modifies nothing and can be used while the server runs, although a write in progress may look
 like a torn tail. Reading a tombstone journal or a torn tail requires the volume's .vol or .state file in
@@ -450,7 +450,8 @@ Examples:
   hay fsck ./data --repair
 
 DIR is the --dir of `hay server` or `hay volume-server`, or its `volume` subdirectory. The server must be
-stopped.
+stopped. If it has tiers, every directory in DIR/tiers.toml is checked, and --json also lists them one by
+one under `directories`. Of the cold tier, only the index is checked; `hay volume verify` reads the bucket.
 
 Checks:
   - All checksums of every volume.

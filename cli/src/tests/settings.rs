@@ -1,14 +1,22 @@
 //! The file named by `--config` supplies the defaults of flags.
 
+use std::path::Path;
+use std::time::Duration;
+
 use clap::{CommandFactory, FromArgMatches};
+use hay_common::tiers::TieringPolicy;
 use hay_server::roles::{GatewayArgs, with_settings};
-use hay_server::standalone::{CompressFlag, EngineFlag, LayoutFlag};
+use hay_server::standalone::{Args, CompressFlag, EngineFlag, LayoutFlag};
 
 use crate::flags::{Cli, Command as Typed, FilerCommand};
 
 fn typed(role: &str, file: &str, flags: &[&str]) -> Result<Typed, String> {
+    typed_from("settings.toml", role, file, flags)
+}
+
+fn typed_from(name: &str, role: &str, file: &str, flags: &[&str]) -> Result<Typed, String> {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("settings.toml");
+    let path = dir.path().join(name);
     std::fs::write(&path, file).unwrap();
     let mut arguments: Vec<_> = ["hay", role, "--config"].map(Into::into).to_vec();
     arguments.push(path.into());
@@ -63,11 +71,146 @@ fn the_path_index_may_be_set_in_a_table() {
 fn what_can_not_be_used_is_named() {
     assert!(parse("mastres = [\"a:1\"]", &[]).unwrap_err().contains("mastres"));
     assert!(parse("masters = 1.5", &[]).unwrap_err().contains("masters"));
-    assert!(parse("masters = [", &[]).unwrap_err().contains("not understood"));
+    assert!(parse("masters = [", &[]).unwrap_err().contains("invalid TOML"));
     assert!(parse("config = \"x\"", &[]).unwrap_err().contains("config"));
     assert!(parse("aside-dir = [\"a\", \"b\"]", &[]).unwrap_err().contains("one value, not 2"));
     assert!(parse("aside-dir = \"a\"\naside_dir = \"b\"", &[]).unwrap_err().contains("twice"));
     let lacking = parse("masters = [\"a:1\"]", &[]).unwrap_err();
     assert!(lacking.contains("--filers"), "{lacking}");
     assert!(parse("workers = \"many\"\n", &[]).unwrap_err().contains("many"));
+}
+
+fn server(name: &str, file: &str, flags: &[&str]) -> Args {
+    match typed_from(name, "server", file, flags).unwrap() {
+        Typed::Server(args) => args,
+        other => panic!("{other:?}"),
+    }
+}
+
+const TIERS_YAML: &str = r#"storage:
+  path_index: {mode: leveldb, cache_size_mb: 64}
+  tiers:
+    hot:  {dir: /ssd/hay, max_size: 100GB}
+    warm: {dir: /hdd/hay, max_size: 1TB}
+    cold: {url: "s3://archive/hay", endpoint: "http://127.0.0.1:9000", credentials: env}
+tiering: {promote_reads: 2, promote_window: 1h, warm_after: 7d, cold_after: 30d, check_every: 1m}
+"#;
+
+const TIERS_TOML: &str = r#"[storage]
+path_index = { mode = "leveldb", cache_size_mb = 64 }
+[storage.tiers]
+hot = { dir = "/ssd/hay", max_size = "100GB" }
+warm = { dir = "/hdd/hay", max-size = 1_000_000_000_000 }
+cold = { url = "s3://archive/hay", endpoint = "http://127.0.0.1:9000", credentials = "env" }
+[tiering]
+promote_reads = 2
+"#;
+
+#[test]
+fn a_server_takes_its_tiers_from_yaml_or_toml() {
+    let windows = format!("\u{feff}{}", TIERS_YAML.replace('\n', "\r\n"));
+    for (name, file) in [("a.yaml", TIERS_YAML), ("A.YML", &windows), ("a.toml", TIERS_TOML)] {
+        let args = server(name, file, &[]);
+        let tiers = &args.tiers;
+        assert_eq!(args.path_index_mode, EngineFlag::Leveldb);
+        assert_eq!(tiers.hot_dir.as_deref(), Some(Path::new("/ssd/hay")));
+        assert_eq!(
+            (tiers.hot_max_size, tiers.warm_max_size),
+            (Some(100_000_000_000), Some(1_000_000_000_000))
+        );
+        assert_eq!(tiers.cold_url.as_deref(), Some("s3://archive/hay"));
+        assert_eq!(tiers.cold_endpoint.as_deref(), Some("http://127.0.0.1:9000"));
+        assert_eq!(args.tiering.policy().unwrap(), Some(TieringPolicy::default()));
+    }
+    let args = server("a.yaml", TIERS_YAML, &["--warm-after", "5s"]);
+    assert_eq!(args.tiering.warm_after, Some(Duration::from_secs(5)));
+}
+
+#[test]
+fn the_path_index_may_be_set_in_block_yaml() {
+    let file =
+        "storage:\n  path_index:\n    mode: leveldb  # memory | leveldb | rocksdb\n    cache_size_mb: 7\n";
+    let args = server("a.yaml", file, &[]);
+    assert_eq!((args.path_index_mode, args.cache_size_mb), (EngineFlag::Leveldb, 7));
+}
+
+#[test]
+fn a_file_without_settings_changes_nothing() {
+    for (name, file) in [("a.toml", ""), ("a.yaml", "\u{feff}"), ("a.yaml", "tiering:\nstorage: {tiers: {}}")]
+    {
+        let args = server(name, file, &[]);
+        assert_eq!((args.tiers, args.tiering.policy().unwrap()), (Box::default(), None));
+    }
+}
+
+#[test]
+fn tenant_weights_are_a_map_whose_keys_are_kept_as_written() {
+    let file = "tiering:\n  tenant_weights: {acme.com: 4, batch-jobs: 0}\n  default_weight: 2\n";
+    let args = server("a.yaml", file, &[]);
+    assert_eq!(args.weights.by_tenant().unwrap(), [("acme.com".to_owned(), 4), ("batch-jobs".to_owned(), 0)]);
+    assert_eq!((args.weights.default_weight, args.tiering.policy().unwrap()), (2, None));
+    let args = parse(&format!("{WHOLE}\n[tiering.tenant_weights]\nacme = 64"), &[]).unwrap();
+    assert_eq!((args.weights.tenant_weight, args.weights.default_weight), (vec![("acme".to_owned(), 64)], 1));
+}
+
+#[test]
+fn every_tier_flag_has_a_setting_in_its_section() {
+    let file = "dir: d\ncluster_key: k\nmasters: [a:1]\nstorage:\n  tiers:\n    hot: {promoted_percent: 10}\n    \
+                warm: {dir: w, listen: '127.0.0.1:2'}\n    \
+                cold: {url: 'file://c', region: r, shared: True, listen: '127.0.0.1:3'}";
+    let Typed::VolumeServer(args) = typed_from("a.yaml", "volume-server", file, &[]).unwrap() else {
+        panic!()
+    };
+    assert_eq!((args.tiers.promoted_percent, args.tiers.cold_shared), (Some(10), true));
+    assert_eq!([args.warm_listen, args.cold_listen].map(|listen| listen.unwrap().port()), [2, 3]);
+    let file = "dir: d\ncluster_key: k\n\
+                tiering: {demote_below: 3, promote_above: 4, pressure_percent: 6, relief_percent: 5, move_rate: 1k}";
+    let Typed::Master(args) = typed_from("a.yaml", "master", file, &[]).unwrap() else { panic!() };
+    let expected = TieringPolicy {
+        demote_below: 3,
+        promote_above: 4,
+        pressure_percent: 6,
+        relief_percent: 5,
+        move_bytes_per_s: 1024,
+        ..TieringPolicy::default()
+    };
+    assert_eq!(args.tiering.policy().unwrap(), Some(expected));
+}
+
+#[test]
+fn an_error_names_the_file_the_line_and_the_key() {
+    for (role, file, expected) in [
+        (
+            "server",
+            "storage:\n  teirs:\n    hot: {}",
+            "line 2: unknown setting `storage.teirs`; `storage` has",
+        ),
+        ("server", "\n\nworkers: many", "line 3: invalid value \"many\" for `workers`"),
+        ("server", "compress: no", "line 1: invalid value \"no\" for `compress`: write one of auto, off"),
+        ("server", "new_token: yes", "`new_token`: write true or false"),
+        ("server", "dir:\nworkers: 1", "line 1: `dir` has no value"),
+        ("server", "dir: ''", "`dir`: it must not be empty"),
+        ("server", "storage: {tiers: {hot: /ssd}}", "`storage.tiers.hot` is a section"),
+        ("server", "storage:\n tiers:\n  hot: {max_size: 500MB}", "line 3: invalid value \"500MB\""),
+        (
+            "server",
+            "storage:\n tiers:\n  cold: {url: 'ftp://a'}",
+            "line 3: invalid value for `storage.tiers.cold.url`",
+        ),
+        ("server", "warm-after: 1d\ntiering:\n  warm_after: 2d", "line 3: `tiering.warm_after` is set twice"),
+        ("server", "tiering: {tenant_weights: {a: 65}}", "from 0 to 64"),
+        (
+            "server",
+            "storage: {tiers: {warm: {listen: '127.0.0.1:1'}}}",
+            "a setting of `hay volume-server`, not",
+        ),
+        ("volume-server", "tiering:\n  warm_after: 1d", "a setting of `hay server` and `hay master`, not"),
+    ] {
+        let error = typed_from("hay.yaml", role, file, &[]).unwrap_err();
+        assert!(error.contains("hay.yaml, line ") && error.contains(expected), "{file}: {error}");
+    }
+    let error = typed("server", "[storage.tiers.hot]\ndir = 'a'\nmax_sise = '1GB'", &[]).unwrap_err();
+    assert!(error.contains("settings.toml, line 3: unknown setting `storage.tiers.hot.max_sise`"), "{error}");
+    let error = typed("server", "cold_url = 's3://key:hunter2@archive/hay'", &[]).unwrap_err();
+    assert!(!error.contains("hunter2"), "{error}");
 }

@@ -5,11 +5,13 @@
 //! DIR/format             format version of the directory
 //! DIR/cluster.key        cluster id and signing key, 0600
 //! DIR/credentials.toml   server address and administrator's token, 0600
-//! DIR/master  DIR/volume  DIR/filer
+//! DIR/tiers.toml         the tier directories, once tiers have been configured
+//! DIR/master  DIR/volume  DIR/cold  DIR/filer
 //! ```
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use hay_common::disk::{DirLock, Disk, OpenMode, atomic_publish, read_exact_at};
 use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
@@ -19,12 +21,14 @@ use sha2::{Digest, Sha256};
 
 use crate::limits::FREE_SPACE_RESERVE_PART;
 
-/// The data directory format version that this build reads and writes.
-const FORMAT: u32 = 1;
+/// The format version of a directory that never had tiers.
+const FORMAT_UNTIERED: u32 = 1;
+/// The format version once volumes may be outside `DIR/volume`, where older releases would miss them.
+const FORMAT: u32 = 2;
 /// Follows the version in the `format` file until the first startup completes. While it is present, missing
 /// parts were never created; afterwards, they were lost.
 const STARTING: &str = " starting";
-/// Size limit for the `format` and credentials files, which have at most two lines.
+/// Size limit for the `format`, credentials and tier files, which have few lines.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Why a data directory cannot be used.
@@ -40,7 +44,7 @@ pub enum DirectoryError {
     Foreign(PathBuf),
     /// The directory has a different format version.
     #[error(
-        "{} has format {found}, this build reads format {FORMAT}: {}", .dir.display(),
+        "{} has format {found}, this build reads formats {FORMAT_UNTIERED} and {FORMAT}: {}", .dir.display(),
         if *.found > FORMAT { "it was written by a newer Haystore; use that one" }
         else { "it was written by an early Haystore; read it with that one and store it anew" }
     )]
@@ -68,6 +72,8 @@ pub struct DataDirectory {
     path: PathBuf,
     /// True until the first startup has completed.
     new: bool,
+    /// The version in the `format` file.
+    format: AtomicU32,
     _lock: Box<dyn DirLock>,
 }
 
@@ -84,7 +90,7 @@ impl DataDirectory {
             _ => io(e),
         })?;
         let format = path.join("format");
-        let new = match read_small(disk, &format)? {
+        let (version, new) = match read_small(disk, &format)? {
             Some(text) => {
                 let text = text.trim();
                 let number = text.strip_suffix(STARTING).unwrap_or(text);
@@ -92,10 +98,10 @@ impl DataDirectory {
                     path: format.clone(),
                     what: "it should hold one number".into(),
                 })?;
-                if found != FORMAT {
+                if !(FORMAT_UNTIERED..=FORMAT).contains(&found) {
                     return Err(DirectoryError::OtherFormat { dir: path.to_owned(), found });
                 }
-                text.ends_with(STARTING)
+                (found, text.ends_with(STARTING))
             }
             None => {
                 let ours =
@@ -103,16 +109,16 @@ impl DataDirectory {
                 if disk.read_dir(path).map_err(io)?.iter().any(|name| !ours(name)) {
                     return Err(DirectoryError::Foreign(path.to_owned()));
                 }
-                atomic_publish(disk, &format, format!("{FORMAT}{STARTING}\n").as_bytes()).map_err(io)?;
+                publish_format(disk, path, FORMAT_UNTIERED, true)?;
                 // Make the directory's own entry durable too.
                 let above = path.canonicalize().map_err(io)?;
                 if let Some(above) = above.parent() {
                     disk.sync_dir(above).map_err(io)?;
                 }
-                true
+                (FORMAT_UNTIERED, true)
             }
         };
-        Ok(Self { path: path.to_owned(), new, _lock: lock })
+        Ok(Self { path: path.to_owned(), new, format: AtomicU32::new(version), _lock: lock })
     }
 
     /// Returns the subdirectory of a role, creating it only during the first startup. Recreating it later
@@ -141,10 +147,17 @@ impl DataDirectory {
     /// Records that the first startup has completed.
     pub fn complete(&mut self, disk: &dyn Disk) -> Result<(), DirectoryError> {
         if self.new {
-            let path = self.path.join("format");
-            atomic_publish(disk, &path, format!("{FORMAT}\n").as_bytes())
-                .map_err(|source| DirectoryError::Io { path, source })?;
+            publish_format(disk, &self.path, self.format.load(Ordering::Relaxed), false)?;
             self.new = false;
+        }
+        Ok(())
+    }
+
+    /// Raises the format version, so that releases without tiers refuse the directory.
+    pub(crate) fn mark_tiered(&self, disk: &dyn Disk) -> Result<(), DirectoryError> {
+        if self.format.load(Ordering::Relaxed) != FORMAT {
+            publish_format(disk, &self.path, FORMAT, self.new)?;
+            self.format.store(FORMAT, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -157,6 +170,22 @@ impl DataDirectory {
     pub fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Whether tiers were ever configured for the data directory `dir`.
+pub(crate) fn is_tiered(disk: &dyn Disk, dir: &Path) -> Result<bool, DirectoryError> {
+    let text = read_small(disk, &dir.join("format"))?.unwrap_or_default();
+    Ok(text.trim().trim_end_matches(STARTING).parse() == Ok(FORMAT))
+}
+
+fn publish_format(disk: &dyn Disk, dir: &Path, version: u32, is_new: bool) -> Result<(), DirectoryError> {
+    let (path, mark) = (dir.join("format"), if is_new { STARTING } else { "" });
+    atomic_publish(disk, &path, format!("{version}{mark}\n").as_bytes())
+        .map_err(|source| DirectoryError::Io { path, source })
 }
 
 /// Returns the free-space reserve in bytes for the disk that holds `path`: `told` if it was configured, or
@@ -245,7 +274,7 @@ impl Credentials {
     }
 }
 
-fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
+pub(crate) fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
     let damaged = |what: &str| DirectoryError::Damaged { path: path.to_owned(), what: what.into() };
@@ -297,6 +326,23 @@ mod tests {
     }
 
     #[test]
+    fn tiers_raise_the_format_and_keep_the_starting_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        let format = || std::fs::read_to_string(dir.path().join("format")).unwrap();
+        let open = || DataDirectory::open(&RealDisk, dir.path()).unwrap();
+        open().mark_tiered(&RealDisk).unwrap();
+        assert_eq!(format(), "2 starting\n");
+        open().complete(&RealDisk).unwrap();
+        assert_eq!(format(), "2\n");
+
+        std::fs::remove_file(dir.path().join("format")).unwrap();
+        open().complete(&RealDisk).unwrap();
+        assert_eq!(format(), "1\n");
+        open().mark_tiered(&RealDisk).unwrap();
+        assert_eq!(format(), "2\n");
+    }
+
+    #[test]
     fn more_stays_free_on_a_large_disk_unless_told_otherwise() {
         for (total, usual) in [(0, GIB), (1_400 * GIB, GIB), (2_800 * GIB, 2 * GIB)] {
             assert_eq!(usual_reserve(total), usual, "{total}");
@@ -311,7 +357,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("thesis.tex"), b"x").unwrap();
         assert!(matches!(DataDirectory::open(&RealDisk, dir.path()), Err(DirectoryError::Foreign(_))));
-        for (text, newer) in [("2", true), ("0", false)] {
+        for (text, newer) in [("3", true), ("0", false)] {
             std::fs::write(dir.path().join("format"), text).unwrap();
             let error = DataDirectory::open(&RealDisk, dir.path()).err().unwrap();
             assert_eq!(error.to_string().contains("newer"), newer, "{error}");

@@ -1,13 +1,15 @@
 //! Assembles server processes from the four services.
 //!
 //! [`standalone`] is `hay server`, which runs all services in one process. [`roles`] runs each service as a
-//! process of its own.
+//! process of its own. [`tiers`] runs the volume servers of either, one for each tier directory.
 
 pub mod allocator;
 pub mod directory;
+mod limited_disk;
 mod limits;
 pub mod open_files;
 mod process;
 pub mod roles;
 mod signals;
 pub mod standalone;
+pub mod tiers;

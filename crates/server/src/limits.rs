@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use hay_common::limits::{KIB, MIB};
+
 /// The default reserve is this fraction (1/n) of the disk, if that exceeds `FREE_SPACE_RESERVE_BYTES`. Half of it
 /// is for the live data of a volume under compaction, so a full disk has about 2,000 volumes.
 pub const FREE_SPACE_RESERVE_PART: u64 = 1_400;
@@ -15,3 +17,50 @@ pub const OPERATIONS_CONNECTIONS_MAX: usize = 16;
 pub const RPC_CONNECTIONS_MAX: usize = 4_096;
 /// A new connection is closed if it sends nothing within this time.
 pub const RPC_FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+
+// ---- configuration files ----
+
+/// Size limit for a configuration file, far above any realistic size.
+pub const SETTINGS_BYTES_MAX: u64 = MIB as u64;
+/// Maximum nesting of sections and lists in a configuration file.
+pub const SETTINGS_DEPTH_MAX: usize = 8;
+
+// ---- tier directories ----
+
+/// The smallest `max_size` of a tier.
+pub const TIER_BYTES_MIN: u64 = 512 * MIB as u64;
+/// The least that must remain of `max_size` for volumes, after the share for promoted copies.
+pub const TIER_VOLUMES_BYTES_MIN: u64 = 96 * MIB as u64;
+/// The default share of the hot tier's `max_size` for promoted copies.
+pub const PROMOTED_PERCENT: u64 = 50;
+/// The largest share of the hot tier's `max_size` for promoted copies.
+pub const PROMOTED_PERCENT_MAX: u64 = 90;
+/// A smaller share for promoted copies is rounded up to this.
+pub const PROMOTED_BYTES_MIN: u64 = 16 * MIB as u64;
+/// Without `max_size`, promoted copies get this fraction (1/n) of the file system.
+pub const PROMOTED_DISK_PART: u64 = 10;
+/// A limited directory needs this fraction (1/n) of its capacity free to create a volume.
+pub const LIMITED_ROOM_PART: u64 = 64;
+/// The least free space that a directory needs to create a volume.
+pub const LIMITED_ROOM_BYTES_MIN: u64 = 32 * MIB as u64;
+/// The default reserve of a limited directory is this fraction (1/n) of its capacity.
+pub const LIMITED_RESERVE_PART: u64 = 16;
+/// The smallest default reserve of a limited directory.
+pub const LIMITED_RESERVE_BYTES_MIN: u64 = 32 * MIB as u64;
+/// `--free-space-reserve` applies to a limited directory only up to this fraction (1/n) of its capacity.
+pub const LIMITED_RESERVE_PART_MAX: u64 = 4;
+/// A volume is zero-filled ahead by at most this fraction (1/n) of the free space that creating it needs.
+pub const ZERO_AHEAD_ROOM_PART: u64 = 16;
+
+// ---- size limits of directories ----
+
+/// A file's length counts as a multiple of this.
+pub const DISK_BLOCK_BYTES: u64 = 4 * KIB as u64;
+/// The part of a size limit that is left for the directories themselves.
+pub const DIRECTORY_SLACK_BYTES: u64 = MIB as u64;
+/// A write that grows its file by at most this much is small, like those of state files and tombstones.
+pub const SMALL_WRITE_BYTES_MAX: u64 = 256 * KIB as u64;
+/// The part of a size limit that only small writes may use, so that a full directory can still be emptied.
+pub const SMALL_WRITES_HEADROOM_BYTES: u64 = 2 * MIB as u64;
+/// How much small writes may add to a directory that was found over its limit.
+pub const OVERDRAFT_BYTES: u64 = 16 * MIB as u64;

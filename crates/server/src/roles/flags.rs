@@ -12,8 +12,8 @@ use crate::standalone::{DurabilityFlag, LogFormatFlag};
 /// Flags shared by all roles.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ProcessFlags {
-    /// TOML file with these settings, e.g. `masters = ["10.0.0.1:7001"]`. Flags and environment variables
-    /// override it
+    /// YAML (.yaml, .yml) or TOML file with these settings, e.g. `masters = ["10.0.0.1:7001"]`. Flags and
+    /// environment variables override it
     #[arg(long, value_name = "FILE", env = "HAY_CONFIG")]
     pub config: Option<PathBuf>,
     /// Cluster key file from `hay cluster new-key`; the same for every process in the cluster

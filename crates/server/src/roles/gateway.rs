@@ -21,6 +21,7 @@ use super::operations;
 use super::start::{Environment, run as run_role, until_stopped};
 use crate::open_files;
 use crate::standalone::CompressFlag;
+use crate::tiers::WeightFlags;
 
 /// Flags of `hay gateway`.
 #[derive(Debug, Clone, clap::Args)]
@@ -60,6 +61,9 @@ pub struct GatewayArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
+    /// How much each tenant's reads count.
+    #[command(flatten)]
+    pub weights: WeightFlags,
 }
 
 /// Runs a gateway until it receives a stop signal.
@@ -70,6 +74,7 @@ pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
 
 async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
+    let tenant_weights = args.weights.by_tenant()?;
     let masters_at = Members::at(&args.masters).context("--masters")?;
     let filers_at = Members::at(&args.filers).context("--filers")?;
     let listener = TcpListener::bind(args.http)
@@ -110,6 +115,8 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         masters: master_keys,
         aside_dir: args.aside_dir.as_ref().map(|dir| dir.join("aside")),
         free_space_reserve_bytes: args.free_space_reserve,
+        tenant_weights,
+        default_weight: args.weights.default_weight,
         ..GatewayConfig::default()
     };
     let gateway = Gateway::start(config, deps, listener, CancellationToken::new())

@@ -27,6 +27,25 @@ impl Port {
         advertise: Option<&str>,
         flags: &ProcessFlags,
     ) -> anyhow::Result<Self> {
+        Self::bind((listen, "--listen"), |_| advertise.map(str::to_owned), flags).await
+    }
+
+    /// Binds a further port of the process, which `flag` sets. It is advertised with the host of `advertise`.
+    pub async fn take_further(
+        (listen, flag): (SocketAddr, &str),
+        advertise: Option<&str>,
+        flags: &ProcessFlags,
+    ) -> anyhow::Result<Self> {
+        let host = advertise.and_then(|address| address.rsplit_once(':')).map(|(host, _)| host);
+        Self::bind((listen, flag), |port| host.map(|host| format!("{host}:{port}")), flags).await
+    }
+
+    /// `advertise` gets the number of the bound port.
+    async fn bind(
+        (listen, flag): (SocketAddr, &str),
+        advertise: impl FnOnce(u16) -> Option<String>,
+        flags: &ProcessFlags,
+    ) -> anyhow::Result<Self> {
         if !listen.ip().is_loopback() {
             anyhow::ensure!(
                 flags.insecure_no_tls,
@@ -37,12 +56,12 @@ impl Port {
         }
         let listener = TcpListener::bind(listen)
             .await
-            .with_context(|| format!("can't listen on {listen}: choose another address with --listen"))?;
+            .with_context(|| format!("can't listen on {listen}: choose another address with {flag}"))?;
         let bound = listener.local_addr().context("the listener has no address")?;
-        let address = match advertise {
+        let address = match advertise(bound.port()) {
             Some(address) => {
-                Channels::lazy(address).context("--advertise")?;
-                address.to_owned()
+                Channels::lazy(&address).context("--advertise")?;
+                address
             }
             None => {
                 anyhow::ensure!(

@@ -13,6 +13,7 @@ use super::listen::Port;
 use super::operations;
 use super::start::{Environment, run as run_role, until_stopped};
 use crate::directory::DataDirectory;
+use crate::tiers::TieringFlags;
 
 /// Flags of `hay master`.
 #[derive(Debug, Clone, clap::Args)]
@@ -27,8 +28,8 @@ Three masters on three machines, tolerating one failure:
       --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
 
 The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
-Give all masters the same --replicas, because the leader's value applies. By default, data is stored on
-only one server.")]
+Give all masters the same --replicas and tiering settings, because the leader's values apply. By default,
+data is stored on only one server.")]
 pub struct MasterArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7001", env = "HAY_LISTEN")]
@@ -46,6 +47,9 @@ pub struct MasterArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
+    /// When content moves between tiers.
+    #[command(flatten)]
+    pub tiering: TieringFlags,
 }
 
 /// Runs a master until it receives a stop signal.
@@ -55,12 +59,14 @@ pub fn run(args: MasterArgs) -> anyhow::Result<()> {
 }
 
 async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
+    let tiering = args.tiering.policy()?;
     let port = Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let config = MasterConfig {
         address: port.address.clone(),
         durability: args.service.durability.into(),
         replicas: args.replicas,
+        tiering,
         ..MasterConfig::sole(directory.role(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };

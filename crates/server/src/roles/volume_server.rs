@@ -4,28 +4,38 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use futures::FutureExt;
+use futures::future::{join_all, select_all};
 use hay_client::Peers;
 use hay_client::group::{Members, masters};
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
+use hay_common::tiers::Tier;
 use hay_common::units::{parse_duration, parse_size};
 use hay_proto::rpc::{Credentials, Peer, Role, serve_volume, transport};
 use hay_volume_server::store::StoreConfig;
-use hay_volume_server::{Deps, VolumeServer, VolumeServerConfig};
 
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
-use super::listen::Port;
+use super::listen::{Port, Serving};
 use super::operations;
 use super::start::{Environment, run as run_role, until_stopped};
-use crate::directory::{DataDirectory, reserve};
+use crate::directory::DataDirectory;
 use crate::standalone::IndexFlag;
+use crate::tiers::{Layout, Link, Purpose, Shared, TIERS, TierFlags, Tiers, VolumeServers};
 
 /// Flags of `hay volume-server`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "\
 Example:
   hay volume-server --dir ./volumes --cluster-key ./cluster.key \\
-      --masters 127.0.0.1:7001 --rack a")]
+      --masters 127.0.0.1:7001 --rack a
+
+With an SSD, a hard disk and a bucket:
+  hay volume-server --dir ./volumes --cluster-key ./cluster.key \\
+      --masters 127.0.0.1:7001 --hot-dir /ssd/hay --warm-dir /hdd/hay \\
+      --cold-url s3://archive/hay
+
+Each tier has its own gRPC port and is listed as a server of its own.")]
 pub struct VolumeServerArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7002", env = "HAY_LISTEN")]
@@ -39,7 +49,7 @@ pub struct VolumeServerArgs {
     /// Zone of this server; replicas are spread across zones
     #[arg(long, value_name = "NAME", default_value = "", env = "HAY_ZONE")]
     pub zone: String,
-    /// Storage tier of this server's disk
+    /// Storage tier of --dir, for a server with a single directory
     #[arg(long, value_name = "TIER", default_value = "hot", value_parser = ["hot", "warm", "cold"], env = "HAY_TIER")]
     pub tier: String,
     /// How often to scrub (read and verify) every volume; 0 scrubs only on request
@@ -66,67 +76,138 @@ pub struct VolumeServerArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
+    /// Where the tiers are.
+    #[command(flatten)]
+    pub tiers: Box<TierFlags>,
+    /// Address to listen on for the warm tier's gRPC [default: a free port on the --listen interface]
+    #[arg(long, value_name = "ADDR", env = "HAY_WARM_LISTEN", help_heading = TIERS)]
+    pub warm_listen: Option<SocketAddr>,
+    /// Address to listen on for the cold tier's gRPC [default: a free port on the --listen interface]
+    #[arg(long, value_name = "ADDR", env = "HAY_COLD_LISTEN", help_heading = TIERS)]
+    pub cold_listen: Option<SocketAddr>,
+}
+
+impl VolumeServerArgs {
+    /// Validates the tier settings. It changes nothing on disk.
+    ///
+    /// # Errors
+    /// Fails if settings are incomplete or contradict each other.
+    pub fn resolved_tiers(&self) -> anyhow::Result<Tiers> {
+        let label =
+            Tier::of_label(&self.tier).with_context(|| format!("--tier {} is not a tier", self.tier))?;
+        let tiers = self.tiers.resolve(&self.service.dir, label)?;
+        ensure!(
+            self.warm_listen.is_none() || self.tiers.warm_dir.is_some(),
+            "storage.tiers.warm.listen is set without a directory; set storage.tiers.warm.dir (--warm-dir)"
+        );
+        ensure!(
+            self.cold_listen.is_none() || self.tiers.cold_url.is_some(),
+            "storage.tiers.cold.listen is set without a bucket; set storage.tiers.cold.url (--cold-url)"
+        );
+        if let Some(dir) = tiers.bucket_directory() {
+            ensure!(
+                self.tiers.cold_shared,
+                "the cold tier keeps only one copy of each volume in {}; if all volume servers share that \
+                 directory and it is itself redundant, declare it with storage.tiers.cold.shared: true \
+                 (--cold-shared)",
+                dir.display()
+            );
+        }
+        Ok(tiers)
+    }
+
+    /// Binds the port of a further directory: `listen`, or else a free one.
+    async fn further_port(&self, listen: Option<SocketAddr>, flag: &str) -> anyhow::Result<Port> {
+        let listen = listen.unwrap_or_else(|| {
+            let mut any = self.listen;
+            any.set_port(0);
+            any
+        });
+        Port::take_further((listen, flag), self.service.advertise.as_deref(), &self.process).await
+    }
 }
 
 /// Runs a volume server until it receives a stop signal.
 pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
-    let flags = args.process.clone();
-    run_role(&flags, |env| serve(args, env))
+    let (flags, tiers) = (args.process.clone(), args.resolved_tiers()?);
+    run_role(&flags, |env| serve(args, tiers, env))
 }
 
-async fn serve(args: VolumeServerArgs, env: Environment) -> anyhow::Result<()> {
-    let members = Members::at(&args.masters).context("--masters")?;
-    let port = Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?;
+async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow::Result<()> {
+    Members::at(&args.masters).context("--masters")?;
+    // Bind first, so that a server that cannot listen leaves its data untouched. The ports are in the order
+    // of the layout's directories: hot, warm, cold and then the draining ones.
+    let mut ports = vec![Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?];
+    if args.tiers.warm_dir.is_some() {
+        ports.push(args.further_port(args.warm_listen, "--warm-listen").await?);
+    }
+    if args.tiers.cold_url.is_some() {
+        ports.push(args.further_port(args.cold_listen, "--cold-listen").await?);
+    }
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
-    let dir = directory.role(env.disk.as_ref(), "volume")?;
+    let shared = shared(&args, &env);
+    let layout = Layout::prepare(&tiers, &directory, &shared).await?;
+    for _ in layout.directories().iter().filter(|dir| dir.purpose == Purpose::Draining) {
+        ports.push(args.further_port(None, "--listen").await?);
+    }
+    let links = ports.iter().map(|port| link(port, &args, &env)).collect::<anyhow::Result<_>>()?;
+    let volumes = VolumeServers::start(layout, &shared, links).await?;
+    directory.complete(env.disk.as_ref())?;
+    let ready = volumes.clone();
+    operations::serve(&args.process, "volume server", env.metrics, Arc::new(move || ready.ready())).await?;
+    let mut serving = Vec::new();
+    for (port, running) in ports.into_iter().zip(volumes.iter()) {
+        let service = serve_volume(running.server.clone(), env.guard.clone());
+        serving.push(port.serve(transport::server().add_service(service)));
+        tracing::info!(address = running.address, node = %running.server.node(), "the volume server serves");
+    }
+    let ports = select_all(serving.iter().map(|port| port.gone().boxed()));
+    let gone = async {
+        tokio::select! {
+            (what, ..) = ports => what,
+            () = volumes.gone() => "a task of the volume server has ended",
+        }
+    };
+    until_stopped(env.stop, gone, async {
+        join_all(serving.into_iter().map(Serving::stop)).await;
+        volumes.shutdown().await;
+    })
+    .await
+}
+
+fn shared(args: &VolumeServerArgs, env: &Environment) -> Shared {
     let store = StoreConfig {
         durability: args.service.durability.into(),
-        reserve_bytes: reserve(env.disk.as_ref(), &dir, args.storage.free_space_reserve)?,
         trim: crate::allocator::trim,
         scrub_every: args.scrub_every,
         needle_index: args.needle_index.into(),
         index_cache_bytes: (args.index_cache_mb as usize) << 20,
         compact_garbage_percent: args.compact_garbage,
         chore_bytes_per_s: args.background_rate,
-        ..StoreConfig::new(dir, env.key.cluster())
+        ..StoreConfig::new(&args.service.dir, env.key.cluster())
     };
-    let config = VolumeServerConfig {
+    Shared {
         store,
-        address: port.address.clone(),
-        rack: args.rack,
-        zone: args.zone,
-        tier: args.tier,
-    };
-    let (key, clock, random) = (env.key.clone(), env.clock.clone(), env.random.clone());
-    // The node id for signing calls is known only after the directory is opened.
-    let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock);
-    let (as_client, as_peer) = (sign.clone(), sign);
-    let clock = env.clock.clone();
-    let deps = Deps {
+        free_space_reserve: args.storage.free_space_reserve,
+        rack: args.rack.clone(),
+        zone: args.zone.clone(),
         disk: env.disk.clone(),
         clock: env.clock.clone(),
         random: env.random.clone(),
-        lease_key: env.key.public(),
+        key: env.key.clone(),
+    }
+}
+
+fn link(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<Link> {
+    let members = Members::at(&args.masters).context("--masters")?;
+    let (key, clock) = (env.key.clone(), env.clock.clone());
+    // The node id for signing calls is known only after the directory is opened.
+    let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock);
+    let (as_client, as_peer) = (sign.clone(), sign);
+    let (clock, random) = (env.clock.clone(), env.random.clone());
+    Ok(Link {
+        address: port.address.clone(),
         master: Box::new(move |node| masters(members, &as_client(node), clock, random)),
         peers: Box::new(move |node| Peers::new(Some(as_peer(node)))),
-    };
-    let volumes = VolumeServer::start(config, deps).await.context("the volume server did not start")?;
-    directory.complete(env.disk.as_ref())?;
-    let ready = volumes.clone();
-    operations::serve(&args.process, "volume server", env.metrics, Arc::new(move || ready.ready())).await?;
-    let address = port.address.clone();
-    let serving = port.serve(transport::server().add_service(serve_volume(volumes.clone(), env.guard)));
-    tracing::info!(address, node = %volumes.node(), "the volume server serves");
-    let (port, tasks) = (serving.gone(), volumes.gone());
-    let gone = async {
-        tokio::select! {
-            what = port => what,
-            () = tasks => "a task of the volume server has ended",
-        }
-    };
-    until_stopped(env.stop, gone, async {
-        serving.stop().await;
-        volumes.shutdown().await;
     })
-    .await
 }

@@ -2,6 +2,8 @@
 
 mod roles;
 mod stored;
+mod volumes;
+mod weak_volume;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -15,6 +17,7 @@ use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::limits::{SNAPSHOT_EVERY_ENTRIES, STAGE_BYTES_MAX};
 use hay_common::model::Durability;
 use hay_common::random::SystemRandom;
+use hay_common::tiers::Tier;
 use hay_common::units::{parse_duration, parse_size};
 use hay_filer::PathIndexMode;
 use hay_proto::rpc::credential::ClusterKey;
@@ -24,6 +27,7 @@ use tokio::net::TcpListener;
 
 use crate::directory::{Credentials, DataDirectory};
 use crate::roles::{MasterKeyFlags, OidcFlags, PostgresFlags};
+use crate::tiers::{TierFlags, TieringFlags, WeightFlags};
 use crate::{process, signals};
 
 pub use roles::{Environment, Roles};
@@ -38,11 +42,16 @@ pub(crate) const FIRST_TENANT: &str = "default";
 Examples:
   hay server --dir ./data
   hay server --dir /srv/haystore --http 127.0.0.1:9000
+  hay server --config tiers.yaml
+  hay server --hot-dir /ssd/hay --hot-max-size 100GB --warm-dir /hdd/hay
 
 The first start creates the tenant `default` and writes the server URL and an administrator's token to
 DIR/credentials.toml. Other commands find this file automatically if DIR is ./data; otherwise, set
 --credentials or HAY_CREDENTIALS.")]
 pub struct Args {
+    /// YAML (.yaml, .yml) or TOML file with these settings. Flags override it
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// Data directory; created if it does not exist
     #[arg(long, value_name = "DIR", default_value = "./data")]
     pub dir: PathBuf,
@@ -129,6 +138,15 @@ pub struct Args {
     /// Command that started the server, for error messages that explain how to change a flag
     #[arg(long, hide = true, value_name = "COMMAND")]
     pub started_by: Option<String>,
+    /// Where the tiers are.
+    #[command(flatten)]
+    pub tiers: Box<TierFlags>,
+    /// When content moves between tiers.
+    #[command(flatten)]
+    pub tiering: Box<TieringFlags>,
+    /// How much each tenant's reads count.
+    #[command(flatten)]
+    pub weights: WeightFlags,
 }
 
 /// `--stage-max`.
@@ -264,6 +282,9 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     // Validate these flags before touching the data directory.
     args.oidc.config()?;
     args.master_key.keys()?;
+    args.tiers.resolve(&args.dir, Tier::Hot)?;
+    args.tiering.policy()?;
+    args.weights.by_tenant()?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = if args.workers == 0 { cores } else { args.workers };
     process::run(args.log_format, workers, serve(args))

@@ -3,27 +3,27 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use hay_client::{FilerClient, MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
+use hay_client::{FilerClient, MasterClient, Remover, ReplicaReader, VolumeClient, Writer};
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
+use hay_common::tiers::{Tier, TieringPolicy};
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, PathIndexMode, TokenHash};
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, ReadyCheck};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
 use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, Role, direct_filer, direct_master, direct_volume};
-use hay_volume_server::store::StoreConfig;
-use hay_volume_server::{Deps as VolumeDeps, VolumeServer, VolumeServerConfig};
+use hay_proto::rpc::{Guard, Peer, Role, direct_filer, direct_master};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{Args, CompressFlag, FIRST_TENANT};
+use super::{Args, CompressFlag, FIRST_TENANT, volumes};
 use crate::directory::{DataDirectory, reserve};
 use crate::open_files;
+use crate::tiers::{Layout, VolumeServers};
 
-/// Placeholder address of the in-process volume server. Nothing listens on it.
+/// Placeholder address of the filer and the first volume server. Nothing listens on it.
 pub(super) const IN_PROCESS: &str = "in-process";
 
 /// Dependencies shared by all roles.
@@ -42,12 +42,12 @@ pub struct Roles {
     gateway: Gateway,
     leases: MasterClient,
     filer: Arc<Filer>,
-    volumes: Arc<VolumeServer>,
+    volumes: VolumeServers,
     master: Arc<MasterCore>,
 }
 
 impl Roles {
-    /// Starts the master, volume server, filer and gateway in dependency order. Registers the administrator's
+    /// Starts the master, volume servers, filer and gateway in dependency order. Registers the administrator's
     /// token if it `is_new` or no tenant exists yet.
     pub async fn start(
         args: &Args,
@@ -61,11 +61,13 @@ impl Roles {
         let me = NodeId::from_random(env.random.u128());
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
 
-        let master = start_master(args, directory, &env).await?;
-        let volumes = start_volumes(args, directory, &env, &guard, &master).await?;
-        let peers = Peers::new(None);
+        let shared = volumes::shared(args, &env);
+        let layout =
+            Layout::prepare(&args.tiers.resolve(directory.path(), Tier::Hot)?, directory, &shared).await?;
+        let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
+        let volumes = volumes::start(layout, &shared, &guard, &master).await?;
         let as_gateway = Peer { role: Role::Gateway, node: me };
-        peers.register(IN_PROCESS, direct_volume(volumes.clone(), guard.clone(), as_gateway));
+        let peers = volumes::peers(&volumes, &guard, as_gateway);
 
         let engine = args.path_index_mode.in_files();
         let dir = directory.role(disk, "filer")?;
@@ -100,8 +102,7 @@ impl Roles {
             );
         }
         let as_filer = Peer { role: Role::Filer, node: me };
-        let filers_peers = Peers::new(None);
-        filers_peers.register(IN_PROCESS, direct_volume(volumes.clone(), guard.clone(), as_filer));
+        let filers_peers = volumes::peers(&volumes, &guard, as_filer);
         let masters = direct_master(master.clone(), guard.clone(), as_filer);
         filer.merge(Arc::new(ReplicaReader::new(masters.clone(), filers_peers.clone())), args.merge_every);
         let needles = Arc::new(Remover::new(masters.clone(), filers_peers.clone()));
@@ -141,6 +142,8 @@ impl Roles {
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
             aside_dir: Some(directory.join("gateway").join("aside")),
             free_space_reserve_bytes: reserve_bytes,
+            tenant_weights: args.weights.by_tenant()?,
+            default_weight: args.weights.default_weight,
             ..GatewayConfig::default()
         };
         let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
@@ -181,59 +184,23 @@ impl Roles {
 
 pub(super) async fn start_master(
     args: &Args,
+    tiering: Option<TieringPolicy>,
     directory: &DataDirectory,
     env: &Environment,
 ) -> anyhow::Result<Arc<MasterCore>> {
     let config = MasterConfig {
         durability: args.durability.into(),
         replicas: Some(1),
+        tiering,
         ..MasterConfig::sole(directory.role(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
     Master::start(config, deps).await.context("the master did not start")
 }
 
-pub(super) async fn start_volumes(
-    args: &Args,
-    directory: &DataDirectory,
-    env: &Environment,
-    guard: &Arc<Guard>,
-    master: &Arc<MasterCore>,
-) -> anyhow::Result<Arc<VolumeServer>> {
-    let dir = directory.role(env.disk.as_ref(), "volume")?;
-    let store = StoreConfig {
-        durability: args.durability.into(),
-        reserve_bytes: reserve(env.disk.as_ref(), &dir, args.free_space_reserve)?,
-        trim: crate::allocator::trim,
-        scrub_every: args.scrub_every,
-        chore_bytes_per_s: args.background_rate,
-        needle_index: args.needle_index.into(),
-        index_cache_bytes: (args.index_cache_mb as usize) << 20,
-        ..StoreConfig::new(dir, env.key.cluster())
-    };
-    let config = VolumeServerConfig {
-        store,
-        address: IN_PROCESS.to_owned(),
-        rack: String::new(),
-        zone: String::new(),
-        tier: "hot".to_owned(),
-    };
-    let (master, guard) = (master.clone(), guard.clone());
-    let deps = VolumeDeps {
-        disk: env.disk.clone(),
-        clock: env.clock.clone(),
-        random: env.random.clone(),
-        lease_key: env.key.public(),
-        master: Box::new(move |node| direct_master(master, guard, Peer { role: Role::VolumeServer, node })),
-        // A standalone server has no other replicas to call.
-        peers: Box::new(|_| Peers::new(None)),
-    };
-    VolumeServer::start(config, deps).await.context("the volume server did not start")
-}
-
 fn ready_checks(
     master: &Arc<MasterCore>,
-    volumes: &Arc<VolumeServer>,
+    volumes: &VolumeServers,
     filer: &Arc<Filer>,
 ) -> Vec<(String, ReadyCheck)> {
     fn check(

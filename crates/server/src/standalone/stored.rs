@@ -6,39 +6,40 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::FromArgMatches;
-use hay_client::{Peers, ReplicaReader};
+use hay_client::ReplicaReader;
 use hay_common::clock::SystemClock;
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
 use hay_master::MasterCore;
 use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, Role, direct_master, direct_volume};
-use hay_volume_server::VolumeServer;
+use hay_proto::rpc::{Guard, Peer, Role, direct_master};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use super::Args;
-use super::roles::{Environment, IN_PROCESS, start_master, start_volumes};
+use super::roles::{Environment, start_master};
+use super::{Args, volumes};
 use crate::directory::DataDirectory;
+use crate::tiers::{Layout, VolumeServers};
 
-/// A data directory's master and volume server, running in this process without a port.
+/// A data directory's master and volume servers, running in this process without a port.
 pub struct Stored {
     /// Reads needles from the volumes.
     pub reader: ReplicaReader,
-    volumes: Arc<VolumeServer>,
+    volumes: VolumeServers,
     master: Arc<MasterCore>,
-    /// Keeps the directory locked until both have stopped.
+    /// Keeps the directory locked until all have stopped.
     _directory: DataDirectory,
 }
 
 impl Stored {
-    /// Opens the directory of a stopped `hay server`.
+    /// Opens the directory of a stopped `hay server`, and the tiers that it has recorded.
     ///
     /// # Errors
     /// Fails if it is not a standalone server's directory, is in use, or is damaged.
     pub async fn open(dir: &Path, random: SharedRandom) -> anyhow::Result<Self> {
         anyhow::ensure!(
-            dir.join("master").is_dir() && dir.join("volume").is_dir(),
+            dir.join("master").is_dir()
+                && ["volume", "tiers.toml"].iter().any(|name| dir.join(name).exists()),
             "{} is not the directory of a whole server (`hay server --dir`); in a cluster name the masters with --masters",
             dir.display()
         );
@@ -50,8 +51,10 @@ impl Stored {
         let env = Environment { disk, clock: SystemClock::shared(), random, key, metrics };
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
         let args = usual()?;
-        let master = start_master(&args, &directory, &env).await?;
-        let volumes = match start_volumes(&args, &directory, &env, &guard, &master).await {
+        let shared = volumes::shared(&args, &env);
+        let layout = Layout::stopped(&directory, &shared)?;
+        let master = start_master(&args, None, &directory, &env).await?;
+        let volumes = match volumes::start(layout, &shared, &guard, &master).await {
             Ok(volumes) => volumes,
             Err(error) => {
                 master.shutdown().await;
@@ -59,13 +62,12 @@ impl Stored {
             }
         };
         let peer = Peer { role: Role::Filer, node: NodeId::from_random(env.random.u128()) };
-        let peers = Peers::new(None);
-        peers.register(IN_PROCESS, direct_volume(volumes.clone(), guard.clone(), peer));
+        let peers = volumes::peers(&volumes, &guard, peer);
         let reader = ReplicaReader::new(direct_master(master.clone(), guard, peer), peers);
         Ok(Self { reader, volumes, master, _directory: directory })
     }
 
-    /// Shuts down the volume server and the master cleanly.
+    /// Shuts down the volume servers and the master cleanly.
     pub async fn close(self) {
         self.volumes.shutdown().await;
         self.master.shutdown().await;

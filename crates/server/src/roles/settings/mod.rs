@@ -1,0 +1,71 @@
+//! Loads the `--config` file. Its values become the defaults of the flags with the same names. Flags and
+//! environment variables therefore override it, and values from all three sources use the same parser.
+
+mod defaults;
+mod tree;
+
+use std::ffi::OsString;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use clap::{ArgMatches, Command};
+
+use crate::limits::SETTINGS_BYTES_MAX;
+use tree::Problem;
+
+/// Why a configuration file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// The file is missing or unreadable.
+    #[error("cannot read the configuration file {}: {source}", .path.display())]
+    Io { path: PathBuf, source: io::Error },
+    /// The file has a syntax error, or a setting that is unknown, repeated or invalid.
+    #[error("{}, line {line}: {problem}", .path.display())]
+    Invalid { path: PathBuf, line: usize, problem: String },
+}
+
+/// Returns `command` with the values from the `--config` file as defaults of the selected subcommand.
+/// `arguments` is the process's command line.
+///
+/// # Errors
+/// See [`SettingsError`]. Other errors in the arguments are left for the caller's parsing to report.
+pub fn with_settings(command: Command, arguments: &[OsString]) -> Result<Command, SettingsError> {
+    let lenient = command.clone().ignore_errors(true).try_get_matches_from(arguments);
+    let Some((role, path)) = lenient.ok().as_ref().and_then(named_file) else { return Ok(command) };
+    let Some(subcommand) = command.find_subcommand(&role) else { return Ok(command) };
+    let text = read(&path).map_err(|source| SettingsError::Io { path: path.clone(), source })?;
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let entries = if is_yaml(&path) { tree::from_yaml(text) } else { tree::from_toml(text) };
+    let defaults = entries
+        .and_then(|entries| defaults::resolve(&command, subcommand, entries))
+        .map_err(|Problem { line, text }| SettingsError::Invalid { path, line, problem: text })?;
+    Ok(command.mut_subcommand(role, |sub| {
+        defaults.into_iter().fold(sub, |sub, default| {
+            sub.mut_arg(default.id, |argument| argument.required(false).default_values(default.values))
+        })
+    }))
+}
+
+/// Returns the subcommand's name and its configuration file, set by flag or environment variable.
+fn named_file(matches: &ArgMatches) -> Option<(String, PathBuf)> {
+    let (role, flags) = matches.subcommand()?;
+    let path = flags.try_get_one::<PathBuf>("config").ok().flatten()?;
+    Some((role.to_owned(), path.clone()))
+}
+
+fn is_yaml(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|ending| ["yaml", "yml"].iter().any(|yaml| ending.eq_ignore_ascii_case(yaml)))
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?.take(SETTINGS_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64
+        > SETTINGS_BYTES_MAX
+    {
+        return Err(io::Error::other(format!("it is longer than {SETTINGS_BYTES_MAX} bytes")));
+    }
+    // The YAML parser would take a NUL for the end of the file, and ignore the settings after it.
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| io::Error::other("it is not UTF-8 text"))
+}

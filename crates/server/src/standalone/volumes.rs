@@ -1,0 +1,87 @@
+//! Connects the volume servers of `hay server` to its master and to each other by direct calls.
+
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+
+use hay_client::Peers;
+use hay_master::MasterCore;
+use hay_proto::rpc::{Guard, Peer, Role, direct_master, direct_volume};
+use hay_volume_server::store::StoreConfig;
+use sha2::{Digest, Sha256};
+
+use super::Args;
+use super::roles::{Environment, IN_PROCESS};
+use super::weak_volume::WeakVolume;
+use crate::tiers::{Layout, Link, Planned, Purpose, Shared, VolumeServers};
+
+pub(super) fn shared(args: &Args, env: &Environment) -> Shared {
+    let store = StoreConfig {
+        durability: args.durability.into(),
+        trim: crate::allocator::trim,
+        scrub_every: args.scrub_every,
+        chore_bytes_per_s: args.background_rate,
+        needle_index: args.needle_index.into(),
+        index_cache_bytes: (args.index_cache_mb as usize) << 20,
+        ..StoreConfig::new(&args.dir, env.key.cluster())
+    };
+    Shared {
+        store,
+        free_space_reserve: args.free_space_reserve,
+        rack: String::new(),
+        zone: String::new(),
+        disk: env.disk.clone(),
+        clock: env.clock.clone(),
+        random: env.random.clone(),
+        key: env.key.clone(),
+    }
+}
+
+pub(super) async fn start(
+    layout: Layout,
+    shared: &Shared,
+    guard: &Arc<Guard>,
+    master: &Arc<MasterCore>,
+) -> anyhow::Result<VolumeServers> {
+    let (mut links, mut all_peers) = (Vec::new(), Vec::new());
+    for (at, directory) in layout.directories().iter().enumerate() {
+        let (master, guard, peers) = (master.clone(), guard.clone(), Peers::new(None));
+        all_peers.push(peers.clone());
+        links.push(Link {
+            address: if at == 0 { IN_PROCESS.to_owned() } else { address(directory) },
+            master: Box::new(move |node| {
+                direct_master(master, guard, Peer { role: Role::VolumeServer, node })
+            }),
+            peers: Box::new(move |_| peers),
+        });
+    }
+    let servers = VolumeServers::start(layout, shared, links).await?;
+    for (caller, peers) in servers.iter().zip(all_peers) {
+        let peer = Peer { role: Role::VolumeServer, node: caller.server.node() };
+        for other in servers.iter().filter(|other| other.address != caller.address) {
+            let volume = Arc::new(WeakVolume(Arc::downgrade(&other.server)));
+            peers.register(&other.address, direct_volume(volume, guard.clone(), peer));
+        }
+    }
+    Ok(servers)
+}
+
+/// Clients with which `caller` reaches all of `servers`.
+pub(super) fn peers(servers: &VolumeServers, guard: &Arc<Guard>, caller: Peer) -> Peers {
+    let peers = Peers::new(None);
+    for running in servers.iter() {
+        peers.register(&running.address, direct_volume(running.server.clone(), guard.clone(), caller));
+    }
+    peers
+}
+
+/// The placeholder address of a further directory. It stays the same across restarts, because the master
+/// answers with the addresses of the last run until the servers have reported.
+fn address(directory: &Planned) -> String {
+    match directory.purpose {
+        Purpose::Volumes | Purpose::Stubs => format!("{IN_PROCESS}-{}", directory.tier),
+        Purpose::Draining => {
+            let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(directory.path.as_os_str().as_bytes()).into();
+            format!("{IN_PROCESS}-draining-{}", hex::encode([a, b, c, d]))
+        }
+    }
+}

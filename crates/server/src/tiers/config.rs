@@ -1,0 +1,189 @@
+//! Validates the `storage.tiers` settings, and derives the sizes of a limited directory.
+
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use hay_bucket::BucketConfig;
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, VOLUME_ROOM_BYTES};
+use hay_common::tiers::Tier;
+use hay_common::units::show_bytes;
+
+use super::flags::TierFlags;
+use super::{COLD, PROMOTED, VOLUME};
+use crate::limits::{
+    LIMITED_RESERVE_BYTES_MIN, LIMITED_RESERVE_PART, LIMITED_RESERVE_PART_MAX, LIMITED_ROOM_BYTES_MIN,
+    LIMITED_ROOM_PART, PROMOTED_BYTES_MIN, PROMOTED_PERCENT, TIER_VOLUMES_BYTES_MIN,
+};
+
+/// The validated tiers of one process. All paths are absolute and free of symbolic links.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tiers {
+    /// The process's `--dir`.
+    pub(super) own: PathBuf,
+    /// Whether any `storage.tiers` setting was given.
+    pub(super) configured: bool,
+    /// The hot directory, or `own` with its `--tier` label; then the warm one.
+    pub(super) directories: Vec<TierDirectory>,
+    /// The cache of promoted copies, which is in the first directory.
+    pub(super) cache: Option<CacheSize>,
+    pub(super) bucket: Option<BucketConfig>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct TierDirectory {
+    pub tier: Tier,
+    pub root: PathBuf,
+    /// `max_size` less the share for promoted copies.
+    pub capacity_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CacheSize {
+    Bytes(u64),
+    /// A fixed fraction of the file system.
+    OfDisk,
+}
+
+impl TierFlags {
+    /// Validates the flags of a process with the data directory `dir` and the `--tier` label `label`. It
+    /// changes nothing on disk.
+    ///
+    /// # Errors
+    /// Fails if settings are incomplete or contradict each other.
+    pub fn resolve(&self, dir: &Path, label: Tier) -> anyhow::Result<Tiers> {
+        let has_hot =
+            self.hot_dir.is_some() || self.hot_max_size.is_some() || self.promoted_percent.is_some();
+        ensure!(
+            self.warm_dir.is_some() || self.warm_max_size.is_none(),
+            "storage.tiers.warm.max_size is set without a directory; set storage.tiers.warm.dir (--warm-dir)"
+        );
+        ensure!(
+            label == Tier::Hot || !(has_hot || self.warm_dir.is_some()),
+            "--tier {label} cannot be combined with storage.tiers.hot or storage.tiers.warm; remove one of them"
+        );
+        let (own, bucket) = (resolved(dir)?, self.bucket()?);
+        let percent = self.promoted_percent.unwrap_or(PROMOTED_PERCENT);
+        let promotes = label == Tier::Hot && percent > 0 && (self.warm_dir.is_some() || bucket.is_some());
+        let (capacity_bytes, cache) = match self.hot_max_size {
+            Some(max_size) if promotes => {
+                let (volumes, cache) = split(max_size, percent)?;
+                (Some(volumes), Some(CacheSize::Bytes(cache)))
+            }
+            max_size => (max_size, promotes.then_some(CacheSize::OfDisk)),
+        };
+        let root = resolved(self.hot_dir.as_deref().unwrap_or(dir))?;
+        let mut directories = vec![TierDirectory { tier: label, root, capacity_bytes }];
+        if let Some(dir) = &self.warm_dir {
+            let (root, capacity_bytes) = (resolved(dir)?, self.warm_max_size);
+            directories.push(TierDirectory { tier: Tier::Warm, root, capacity_bytes });
+        }
+        let tiers = Tiers { own, configured: *self != Self::default(), directories, cache, bucket };
+        tiers.check_overlaps()?;
+        Ok(tiers)
+    }
+
+    fn bucket(&self) -> anyhow::Result<Option<BucketConfig>> {
+        let Some(url) = self.cold_url.clone() else {
+            let has_address = self.cold_endpoint.is_some() || self.cold_region.is_some();
+            ensure!(
+                !(has_address || self.cold_credentials.is_some() || self.cold_shared),
+                "storage.tiers.cold has settings but no bucket; set storage.tiers.cold.url (--cold-url)"
+            );
+            return Ok(None);
+        };
+        let (endpoint, region) = (self.cold_endpoint.clone(), self.cold_region.clone());
+        let mut config =
+            BucketConfig { url, endpoint, region, credentials: self.cold_credentials.unwrap_or_default() };
+        config.validate().context("invalid storage.tiers.cold")?;
+        if let Some(dir) = config.directory() {
+            // Offline commands take the URL from the record, and may run in another working directory.
+            let dir = resolved(&dir)?;
+            config.url = format!("file://{}", dir.display());
+            ensure!(
+                config.directory().as_ref() == Some(&dir),
+                "{} cannot be written as a file:// URL; choose another storage.tiers.cold.url",
+                dir.display()
+            );
+        }
+        Ok(Some(config))
+    }
+}
+
+impl Tiers {
+    /// The directory of a `file://` cold tier.
+    pub fn bucket_directory(&self) -> Option<PathBuf> {
+        self.bucket.as_ref().and_then(BucketConfig::directory)
+    }
+
+    fn check_overlaps(&self) -> anyhow::Result<()> {
+        let mut roots: Vec<_> = self.directories.iter().map(|dir| (dir.tier, dir.root.clone())).collect();
+        roots.extend(self.bucket_directory().map(|root| (Tier::Cold, root)));
+        let own = &self.own;
+        for (at, (tier, root)) in roots.iter().enumerate() {
+            // The data directory and a tier may contain each other, except in the subdirectories they use.
+            let used = [VOLUME, PROMOTED, COLD, "master", "filer", "gateway"];
+            if used.iter().any(|name| root.starts_with(own.join(name)))
+                || [VOLUME, PROMOTED].iter().any(|name| own.starts_with(root.join(name)))
+            {
+                bail!(
+                    "the {tier} tier's directory {} overlaps the server's files in {}; choose another directory",
+                    root.display(),
+                    own.display()
+                );
+            }
+            for (other, other_root) in roots.iter().take(at) {
+                let is_nested = root.starts_with(other_root) || other_root.starts_with(root);
+                ensure!(
+                    root != other_root && !(is_nested && root != own && other_root != own),
+                    "the directories of the {other} tier ({}) and the {tier} tier ({}) are the same or nested; \
+                     give each tier its own directory",
+                    other_root.display(),
+                    root.display()
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Divides the hot tier's `max_size` into the bytes for volumes and for promoted copies.
+fn split(max_size: u64, percent: u64) -> anyhow::Result<(u64, u64)> {
+    let cache = (max_size / 100 * percent).max(PROMOTED_BYTES_MIN);
+    let volumes = max_size.saturating_sub(cache);
+    ensure!(
+        volumes >= TIER_VOLUMES_BYTES_MIN,
+        "storage.tiers.hot.promoted_percent ({percent}) leaves only {} for volumes, which need {}; lower it or \
+         raise storage.tiers.hot.max_size",
+        show_bytes(volumes),
+        show_bytes(TIER_VOLUMES_BYTES_MIN)
+    );
+    Ok((volumes, cache))
+}
+
+/// Makes `path` absolute, and resolves symbolic links in the part of it that exists.
+pub(super) fn resolved(path: &Path) -> anyhow::Result<PathBuf> {
+    let absolute = std::path::absolute(path).with_context(|| format!("cannot resolve {}", path.display()))?;
+    let mut resolved = PathBuf::new();
+    for component in absolute.components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+    }
+    Ok(resolved)
+}
+
+/// The free space that a directory of this capacity needs to create a volume.
+pub(super) fn room_bytes(capacity_bytes: u64) -> u64 {
+    (capacity_bytes / LIMITED_ROOM_PART).clamp(LIMITED_ROOM_BYTES_MIN, VOLUME_ROOM_BYTES)
+}
+
+/// The free-space reserve of a directory of this capacity. `--free-space-reserve` is meant for whole disks,
+/// so it is ignored if it would take too much.
+pub(super) fn reserve_bytes(capacity_bytes: u64, given: Option<u64>) -> u64 {
+    let usual =
+        (capacity_bytes / LIMITED_RESERVE_PART).clamp(LIMITED_RESERVE_BYTES_MIN, FREE_SPACE_RESERVE_BYTES);
+    given.filter(|given| *given <= capacity_bytes / LIMITED_RESERVE_PART_MAX).unwrap_or(usual)
+}

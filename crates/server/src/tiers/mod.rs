@@ -1,0 +1,58 @@
+//! The tier directories of a process and their volume servers (see docs/formats/tiers.md).
+//!
+//! [`TierFlags::resolve`] validates the settings without touching a directory. [`Layout`] compares them with
+//! the store's record and prepares the directories. [`VolumeServers`] then runs one server in each.
+
+mod config;
+mod flags;
+mod layout;
+mod plan;
+mod record;
+mod servers;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use hay_common::clock::SharedClock;
+use hay_common::disk::SharedDisk;
+use hay_common::random::SharedRandom;
+use hay_proto::rpc::credential::ClusterKey;
+use hay_volume_server::store::StoreConfig;
+
+pub use config::Tiers;
+pub(crate) use flags::{TIERS, check_bucket_setting};
+pub use flags::{TierFlags, TieringFlags, WeightFlags};
+pub(crate) use layout::Layout;
+pub use layout::recorded_directories;
+pub use plan::{Planned, Purpose};
+pub(crate) use servers::{Link, VolumeServers};
+
+/// The subdirectory of a tier directory that holds its volumes.
+const VOLUME: &str = "volume";
+/// The subdirectory of the hot directory that holds promoted copies.
+const PROMOTED: &str = "promoted";
+/// The subdirectory of the data directory that holds the stubs of cold volumes.
+const COLD: &str = "cold";
+
+/// What all volume servers of a process have in common.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    /// The directory and the sizes that depend on it are replaced for each server.
+    pub store: StoreConfig,
+    /// `--free-space-reserve`.
+    pub free_space_reserve: Option<u64>,
+    pub rack: String,
+    pub zone: String,
+    pub disk: SharedDisk,
+    pub clock: SharedClock,
+    pub random: SharedRandom,
+    pub key: Arc<ClusterKey>,
+}
+
+/// Runs slow disk work on another thread, so that a signal can interrupt the startup.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}

@@ -1,0 +1,216 @@
+//! Decides which directories a process opens, from its configuration, its record and what is on disk.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use hay_common::tiers::{BUCKET_LABEL, Tier};
+
+use super::config::{CacheSize, Tiers};
+use super::record::{Record, Recorded};
+use super::{COLD, PROMOTED, VOLUME};
+
+/// What a directory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Contents {
+    Missing,
+    Empty,
+    /// Files, but no volumes.
+    Files,
+    Volumes,
+}
+
+/// The contents of the directories that [`surveyed`] names.
+#[derive(Debug, Default)]
+pub(super) struct Survey(pub BTreeMap<PathBuf, Contents>);
+
+impl Survey {
+    pub fn of(&self, path: &Path) -> Contents {
+        self.0.get(path).copied().unwrap_or(Contents::Missing)
+    }
+}
+
+/// The directories on whose contents a plan depends.
+pub(super) fn surveyed(own: &Path, tiers: Option<&Tiers>, record: &Record) -> Vec<PathBuf> {
+    let configured = tiers.into_iter().flat_map(|tiers| &tiers.directories).map(|dir| dir.root.as_path());
+    let roots = configured.chain(record.directories.iter().map(|dir| dir.root(own))).chain([own]);
+    roots.flat_map(|root| [root.join(VOLUME), root.join(PROMOTED)]).chain([own.join(COLD)]).collect()
+}
+
+/// The use of a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// It takes the volumes of its tier.
+    Volumes,
+    /// It is no longer configured, and the masters empty it.
+    Draining,
+    /// It holds the stubs of the volumes in the bucket.
+    Stubs,
+}
+
+/// A directory that gets its own volume server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Planned {
+    /// The directory that holds the volume files.
+    pub path: PathBuf,
+    pub tier: Tier,
+    pub purpose: Purpose,
+    pub(super) capacity_bytes: Option<u64>,
+}
+
+impl Planned {
+    pub(super) fn volumes(root: &Path, tier: Tier, capacity_bytes: Option<u64>) -> Self {
+        Self { path: root.join(VOLUME), tier, purpose: Purpose::Volumes, capacity_bytes }
+    }
+
+    fn draining(root: &Path, tier: Tier) -> Self {
+        Self { purpose: Purpose::Draining, ..Self::volumes(root, tier, None) }
+    }
+
+    fn stubs(own: &Path) -> Self {
+        Self { path: own.join(COLD), tier: Tier::Cold, purpose: Purpose::Stubs, capacity_bytes: None }
+    }
+
+    /// The tier label of its volume server.
+    pub(super) fn label(&self) -> &'static str {
+        if self.purpose == Purpose::Stubs { BUCKET_LABEL } else { self.tier.name() }
+    }
+}
+
+/// What a start does.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// The first one takes the process's own address, and is never draining.
+    pub directories: Vec<Planned>,
+    /// The directory and size of the cache of promoted copies.
+    pub cache: Option<(PathBuf, CacheSize)>,
+    /// Directories to create.
+    pub create: Vec<PathBuf>,
+    /// Directories that are new to this store but have files, which may be another server's.
+    pub verify: Vec<PathBuf>,
+    /// Caches that are no longer used.
+    pub delete: Vec<PathBuf>,
+    pub record: Record,
+}
+
+/// Why a start would leave data unreachable or destroy it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(
+        "{} holds volumes of this store, but no tier is configured; start with the usual --config. To stop using \
+         that directory, set storage.tiers.hot.dir to the server's --dir and run until it is empty",
+        .0.display()
+    )]
+    NoTiers(PathBuf),
+    #[error(
+        "{} holds the index of volumes in the cold tier, but storage.tiers.cold.url is not set; set it, or start \
+         with the usual --config. To stop using the cold tier, first move its volumes up with `hay volume move`",
+        .0.display()
+    )]
+    NoBucket(PathBuf),
+    #[error(
+        "the tier directory {} is missing; mount its disk. If the disk is lost, create that empty directory to \
+         start with a new one",
+        .0.display()
+    )]
+    Missing(PathBuf),
+    #[error(
+        "{} is needed for promoted copies but holds other files; move them away or choose another \
+         storage.tiers.hot.dir",
+        .0.display()
+    )]
+    ForeignCache(PathBuf),
+}
+
+/// Plans the start of a server. `record` is empty if the store never had tiers.
+pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Plan, Refusal> {
+    let own = tiers.own.as_path();
+    check_present(own, record, survey)?;
+    let has_volumes = |root: &Path| survey.of(&root.join(VOLUME)) == Contents::Volumes;
+    let is_configured = |root: &Path| tiers.directories.iter().any(|dir| dir.root == root);
+    let recorded = |root: &Path| record.directories.iter().find(|dir| dir.root(own) == root);
+    let retired: Vec<_> = record
+        .directories
+        .iter()
+        .filter(|dir| !is_configured(dir.root(own)) && has_volumes(dir.root(own)))
+        .collect();
+    if let Some(dir) = retired.first().filter(|_| !tiers.configured) {
+        return Err(Refusal::NoTiers(dir.root(own).join(VOLUME)));
+    }
+    if tiers.bucket.is_none() && survey.of(&own.join(COLD)) == Contents::Volumes {
+        return Err(Refusal::NoBucket(own.join(COLD)));
+    }
+
+    let mut plan = Plan::default();
+    for (at, dir) in tiers.directories.iter().enumerate() {
+        let planned = Planned::volumes(&dir.root, dir.tier, dir.capacity_bytes);
+        let (found, before) = (survey.of(&planned.path), recorded(&dir.root));
+        if found == Contents::Missing {
+            plan.create.push(planned.path.clone());
+        } else if found > Contents::Empty && before.is_none() && dir.root != own {
+            plan.verify.push(planned.path.clone());
+        }
+        let cache = tiers.cache.filter(|_| at == 0).map(|size| (dir.root.join(PROMOTED), size));
+        if let Some((path, _)) = &cache {
+            // The cache is deleted whenever it is unusable, so it must not be a user's directory.
+            let is_ours = before.is_some_and(|before| before.promoted) || found > Contents::Empty;
+            if !is_ours && survey.of(path) > Contents::Empty {
+                return Err(Refusal::ForeignCache(path.clone()));
+            }
+        }
+        plan.record.directories.push(Recorded {
+            tier: dir.tier,
+            dir: (dir.root != own).then(|| dir.root.clone()),
+            capacity_bytes: dir.capacity_bytes,
+            promoted: cache.is_some(),
+            draining: false,
+        });
+        plan.directories.push(planned);
+        plan.cache = plan.cache.or(cache);
+    }
+
+    if let Some(bucket) = &tiers.bucket {
+        let stubs = Planned::stubs(own);
+        let found = survey.of(&stubs.path);
+        plan.create.extend((found == Contents::Missing).then(|| stubs.path.clone()));
+        // Later, a missing directory means an unmounted disk or a wrong URL, and creating it would hide that.
+        let is_new = record.bucket.as_ref().is_none_or(|before| before.url != bucket.url);
+        plan.create.extend(bucket.directory().filter(|_| is_new && found != Contents::Volumes));
+        plan.directories.push(stubs);
+        plan.record.bucket = Some(bucket.clone());
+    }
+
+    let draining = |dir, tier| Recorded { tier, dir, capacity_bytes: None, promoted: false, draining: true };
+    for dir in retired.into_iter().filter(|dir| dir.root(own) != own) {
+        plan.directories.push(Planned::draining(dir.root(own), dir.tier));
+        plan.record.directories.push(draining(dir.dir.clone(), dir.tier));
+    }
+    if !is_configured(own) && survey.of(&own.join(VOLUME)) != Contents::Missing {
+        let tier = recorded(own).map_or(Tier::Hot, |before| before.tier);
+        plan.directories.push(Planned::draining(own, tier));
+        plan.record.directories.extend(has_volumes(own).then(|| draining(None, tier)));
+    }
+
+    let caches = record.directories.iter().filter(|dir| dir.promoted).map(|dir| dir.root(own).join(PROMOTED));
+    plan.delete = caches.filter(|path| plan.cache.as_ref().is_none_or(|(used, _)| used != path)).collect();
+    Ok(plan)
+}
+
+/// The directories that the last start opened and recorded. `DIR/volume` is included whenever it exists.
+pub(super) fn as_recorded(own: &Path, record: &Record, survey: &Survey) -> Vec<Planned> {
+    let (draining, active): (Vec<_>, Vec<_>) = record.directories.iter().partition(|dir| dir.draining);
+    let active = active.into_iter().map(|dir| Planned::volumes(dir.root(own), dir.tier, dir.capacity_bytes));
+    let mut all: Vec<_> = active.chain(record.bucket.is_some().then(|| Planned::stubs(own))).collect();
+    all.extend(draining.into_iter().map(|dir| Planned::draining(dir.root(own), dir.tier)));
+    let unrecorded = Planned::draining(own, Tier::Hot);
+    if survey.of(&unrecorded.path) != Contents::Missing && all.iter().all(|dir| dir.path != unrecorded.path) {
+        all.push(unrecorded);
+    }
+    all
+}
+
+/// Fails if a recorded directory is missing.
+pub(super) fn check_present(own: &Path, record: &Record, survey: &Survey) -> Result<(), Refusal> {
+    let mut all = as_recorded(own, record, survey).into_iter();
+    all.find(|dir| survey.of(&dir.path) == Contents::Missing)
+        .map_or(Ok(()), |dir| Err(Refusal::Missing(dir.path)))
+}

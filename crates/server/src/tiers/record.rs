@@ -1,0 +1,71 @@
+//! `DIR/tiers.toml`, which lists the directories that may hold a store's volumes.
+//!
+//! It is written before any of them receives data. A later start can then find the volumes of a directory
+//! that is no longer configured, and offline commands need no configuration.
+
+use std::path::{Path, PathBuf};
+
+use hay_bucket::BucketConfig;
+use hay_common::disk::{Disk, atomic_publish};
+use hay_common::tiers::Tier;
+use serde::{Deserialize, Serialize};
+
+use crate::directory::{DirectoryError, read_small};
+
+pub(super) const FILE: &str = "tiers.toml";
+const HEAD: &str = "# Written by the server. To change the tiers, edit its configuration instead.\n";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Record {
+    #[serde(default)]
+    pub directories: Vec<Recorded>,
+    /// Set if `DIR/cold` is in use.
+    pub bucket: Option<BucketConfig>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Recorded {
+    pub tier: Tier,
+    /// An absolute path, or `None` for the data directory itself, which may be moved or copied.
+    pub dir: Option<PathBuf>,
+    /// The size limit of its volumes.
+    pub capacity_bytes: Option<u64>,
+    /// Whether it has the cache of promoted copies.
+    #[serde(default)]
+    pub promoted: bool,
+    /// Whether it is no longer configured.
+    #[serde(default)]
+    pub draining: bool,
+}
+
+impl Recorded {
+    /// The tier directory, given the data directory.
+    pub fn root<'a>(&'a self, own: &'a Path) -> &'a Path {
+        self.dir.as_deref().unwrap_or(own)
+    }
+}
+
+impl Record {
+    /// Reads the record of the data directory `own`. Returns `None` if it never had tiers.
+    pub fn load(disk: &dyn Disk, own: &Path) -> Result<Option<Self>, DirectoryError> {
+        let path = own.join(FILE);
+        let Some(text) = read_small(disk, &path)? else { return Ok(None) };
+        toml::from_str(&text).map(Some).map_err(|error| DirectoryError::Damaged {
+            path,
+            what: format!("{}; {RESTORE}", error.message()),
+        })
+    }
+
+    pub fn store(&self, disk: &dyn Disk, own: &Path) -> Result<(), DirectoryError> {
+        let path = own.join(FILE);
+        let text = toml::to_string(self).map_err(std::io::Error::other);
+        text.and_then(|text| atomic_publish(disk, &path, format!("{HEAD}{text}").as_bytes()))
+            .map_err(|source| DirectoryError::Io { path, source })
+    }
+}
+
+/// The next step when the record is lost.
+pub(super) const RESTORE: &str =
+    "restore it, or put an empty file in its place and start with every tier directory configured";

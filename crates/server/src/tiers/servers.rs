@@ -1,0 +1,201 @@
+//! Runs one volume server for each directory of a process.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context;
+use futures::FutureExt;
+use futures::future::select_all;
+use hay_client::Peers;
+use hay_common::disk::SharedDisk;
+use hay_common::ids::NodeId;
+use hay_proto::rpc::DynMaster;
+use hay_volume_server::store::StoreConfig;
+use hay_volume_server::{Deps, Promoted, TierRole, VolumeServer, VolumeServerConfig};
+
+use super::config::{CacheSize, reserve_bytes, room_bytes};
+use super::layout::{Layout, delete_cache};
+use super::plan::{Planned, Purpose};
+use super::{Shared, blocking};
+use crate::directory::reserve;
+use crate::limited_disk::LimitedDisk;
+use crate::limits::{LIMITED_ROOM_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_PART, ZERO_AHEAD_ROOM_PART};
+
+/// How one volume server is reached, and how it reaches the others.
+pub struct Link {
+    pub address: String,
+    /// Creates its master client, given its id.
+    pub master: Box<dyn FnOnce(NodeId) -> DynMaster + Send>,
+    /// Creates its clients for other volume servers, given its id.
+    pub peers: Box<dyn FnOnce(NodeId) -> Peers + Send>,
+}
+
+/// A running volume server.
+#[derive(Clone)]
+pub struct Running {
+    pub server: Arc<VolumeServer>,
+    pub address: String,
+    directory: Planned,
+}
+
+/// The volume servers of a process, in the order of [`Layout::directories`].
+#[derive(Clone)]
+pub struct VolumeServers(Vec<Running>);
+
+impl VolumeServers {
+    /// Starts the servers. `links` has one entry for each directory of `layout`.
+    pub async fn start(layout: Layout, shared: &Shared, links: Vec<Link>) -> anyhow::Result<Self> {
+        let mut servers = Self(Vec::new());
+        match servers.start_each(layout, shared, links).await {
+            Ok(()) => Ok(servers),
+            Err(error) => {
+                servers.shutdown().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn start_each(&mut self, layout: Layout, shared: &Shared, links: Vec<Link>) -> anyhow::Result<()> {
+        let Layout { plan, is_automatic, bucket } = layout;
+        let (process, mut cache, mut promoted) = (shared.random.u128().max(1), plan.cache, None);
+        for (directory, link) in plan.directories.into_iter().zip(links) {
+            let limited = limited_disk(&directory, shared).await?;
+            // The cache belongs to the first directory.
+            if let Some((path, size)) = cache.take() {
+                let (shared, volumes) = (shared.clone(), limited.clone());
+                promoted =
+                    Some(blocking(move || open_cache(&path, size, volumes.as_deref(), &shared)).await?);
+            }
+            let config = VolumeServerConfig {
+                store: store_config(&directory, shared)?,
+                address: link.address.clone(),
+                rack: shared.rack.clone(),
+                zone: shared.zone.clone(),
+                tier: directory.label().to_owned(),
+            };
+            let deps = Deps {
+                disk: limited.map_or_else(|| shared.disk.clone(), |disk| disk as SharedDisk),
+                clock: shared.clock.clone(),
+                random: shared.random.clone(),
+                lease_key: shared.key.public(),
+                master: link.master,
+                peers: link.peers,
+            };
+            let role = TierRole {
+                process,
+                configured: is_automatic,
+                draining: is_automatic && directory.purpose == Purpose::Draining,
+                bucket: bucket.clone().filter(|_| directory.purpose == Purpose::Stubs),
+                promoted: promoted.clone(),
+            };
+            let (dir, draining) = (directory.path.display(), role.draining);
+            let server = VolumeServer::start_in_tier(config, deps, role).await;
+            let server = server.with_context(|| format!("the volume server did not start in {dir}"))?;
+            if is_automatic {
+                tracing::info!(tier = %directory.tier, %dir, address = link.address, draining, "tier opened");
+            }
+            self.0.push(Running { server, address: link.address, directory });
+        }
+        Ok(())
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Running> {
+        self.0.iter()
+    }
+
+    /// The readiness check: every server can serve reads, and some directory has space for writes.
+    pub fn ready(&self) -> Result<(), String> {
+        let named = |running: &Running, reason: String| match self.0.len() {
+            1 => reason,
+            _ => format!("{} tier: {reason}", running.directory.tier),
+        };
+        for running in &self.0 {
+            running.server.ready_to_read().map_err(|reason| named(running, reason))?;
+        }
+        let mut full = Vec::new();
+        for running in self.0.iter().filter(|running| running.directory.purpose == Purpose::Volumes) {
+            match running.server.ready() {
+                Ok(()) => return Ok(()),
+                Err(reason) => full.push(named(running, reason)),
+            }
+        }
+        Err(full.join("; "))
+    }
+
+    /// Resolves when a task of any server has ended.
+    pub async fn gone(&self) {
+        select_all(self.0.iter().map(|running| running.server.gone().boxed())).await;
+    }
+
+    /// Stops all servers. The first stops last, because it closes the cache that the others use.
+    pub async fn shutdown(&self) {
+        for running in self.0.iter().rev() {
+            running.server.shutdown().await;
+        }
+    }
+}
+
+async fn limited_disk(directory: &Planned, shared: &Shared) -> anyhow::Result<Option<Arc<LimitedDisk>>> {
+    let Some(capacity_bytes) = directory.capacity_bytes else { return Ok(None) };
+    let (disk, path) = (shared.disk.clone(), directory.path.clone());
+    let limited = blocking(move || measured(disk, &path, capacity_bytes, None)).await?;
+    if limited.is_exceeded() {
+        tracing::warn!(dir = %directory.path.display(), capacity_bytes, "directory is over its size limit");
+    }
+    Ok(Some(limited))
+}
+
+fn measured(
+    disk: SharedDisk,
+    path: &Path,
+    limit_bytes: u64,
+    yields_to: Option<&LimitedDisk>,
+) -> anyhow::Result<Arc<LimitedDisk>> {
+    LimitedDisk::open(disk, path, limit_bytes, yields_to)
+        .with_context(|| format!("cannot measure the files in {}", path.display()))
+}
+
+fn store_config(directory: &Planned, shared: &Shared) -> anyhow::Result<StoreConfig> {
+    let mut config = StoreConfig { dir: directory.path.clone(), ..shared.store.clone() };
+    config.reserve_bytes = match directory.capacity_bytes {
+        Some(capacity_bytes) => reserve_bytes(capacity_bytes, shared.free_space_reserve),
+        None => reserve(shared.disk.as_ref(), &directory.path, shared.free_space_reserve)?,
+    };
+    let room = match directory.purpose {
+        Purpose::Stubs => Some(LIMITED_ROOM_BYTES_MIN),
+        Purpose::Volumes | Purpose::Draining => directory.capacity_bytes.map(room_bytes),
+    };
+    if let Some(room) = room {
+        config.room_bytes = room;
+        config.zero_ahead_bytes = config.zero_ahead_bytes.min(room / ZERO_AHEAD_ROOM_PART);
+    }
+    Ok(config)
+}
+
+/// Opens the cache of promoted copies. It is disposable, so an unusable one is replaced. Blocks.
+fn open_cache(
+    path: &Path,
+    size: CacheSize,
+    volumes: Option<&LimitedDisk>,
+    shared: &Shared,
+) -> anyhow::Result<Arc<Promoted>> {
+    let open = || -> anyhow::Result<Arc<Promoted>> {
+        shared.disk.create_dir_all(path)?;
+        let limit_bytes = match size {
+            CacheSize::Bytes(bytes) => bytes,
+            CacheSize::OfDisk => {
+                (shared.disk.space(path)?.total / PROMOTED_DISK_PART).max(PROMOTED_BYTES_MIN)
+            }
+        };
+        let disk = measured(shared.disk.clone(), path, limit_bytes, volumes)?;
+        anyhow::ensure!(!disk.is_exceeded(), "they exceed their share of the tier");
+        let (clock, random) = (shared.clock.clone(), shared.random.clone());
+        let capacity_bytes = LimitedDisk::usable_bytes(limit_bytes);
+        Ok(Promoted::open(path.to_owned(), capacity_bytes, shared.store.cluster, disk, clock, random)?)
+    };
+    open().or_else(|error| {
+        tracing::warn!(dir = %path.display(), reason = format!("{error:#}"), "promoted copies discarded");
+        delete_cache(path)?;
+        open().with_context(|| format!("cannot open the promoted copies in {}", path.display()))
+    })
+}

@@ -1,0 +1,71 @@
+//! Starts and stops the roles of `hay server` on real directories.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use hay_common::clock::SystemClock;
+use hay_common::disk::RealDisk;
+use hay_common::random::SystemRandom;
+use hay_proto::rpc::credential::ClusterKey;
+use metrics_exporter_prometheus::PrometheusBuilder;
+use tokio::net::TcpListener;
+
+use super::parsed;
+use crate::directory::DataDirectory;
+use crate::standalone::{Args, Environment, Roles, Stored};
+use crate::tiers::recorded_directories;
+
+const ALL: &str = "--hot-dir @/ssd --hot-max-size 600MB --warm-dir @/hdd --cold-url file://@/archive";
+
+/// Runs the store `name` once. `@` in `flags` stands for `base`.
+async fn run(base: &Path, name: &str, flags: &str) -> Result<(), String> {
+    let flags = flags.replace('@', base.to_str().unwrap());
+    let args: Args = parsed(&format!("--path-index-mode memory --free-space-reserve 0 {flags}")).unwrap();
+    let (disk, random) = (RealDisk::shared(), SystemRandom::shared().unwrap());
+    let mut directory = DataDirectory::open(&RealDisk, &base.join(name)).unwrap();
+    let key = ClusterKey::load_or_create(&RealDisk, &directory.join("cluster.key"), random.as_ref()).unwrap();
+    let metrics = PrometheusBuilder::new().build_recorder().handle();
+    let env = Environment { disk, clock: SystemClock::shared(), random, key: Arc::new(key), metrics };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let token = (hay_filer::TokenHash([1; 32]), directory.is_new());
+    let roles = Box::pin(Roles::start(&args, &directory, env, listener, token)).await;
+    let roles = roles.map_err(|error| format!("{error:#}"))?;
+    directory.complete(&RealDisk).unwrap();
+    roles.shutdown().await;
+    Ok(())
+}
+
+fn format_of(dir: &Path) -> String {
+    std::fs::read_to_string(dir.join("format")).unwrap()
+}
+
+#[tokio::test]
+async fn a_tiered_store_is_recorded_and_opens_without_its_configuration() {
+    let holder = tempfile::tempdir().unwrap();
+    let base = holder.path().canonicalize().unwrap();
+    let data = base.join("data");
+    run(&base, "data", ALL).await.unwrap();
+    assert_eq!(format_of(&data), "2\n");
+    assert!(
+        base.join("archive").is_dir() && base.join("ssd/promoted").is_dir() && !data.join("volume").exists()
+    );
+    let recorded = recorded_directories(&RealDisk, &data).unwrap().unwrap();
+    let recorded: Vec<_> = recorded.into_iter().map(|dir| dir.path).collect();
+    assert_eq!(recorded, ["ssd/volume", "hdd/volume", "data/cold"].map(|dir| base.join(dir)));
+    // This also shows that the stopped servers have released their directories.
+    Box::pin(Stored::open(&data, SystemRandom::shared().unwrap())).await.unwrap().close().await;
+
+    std::fs::remove_file(data.join("tiers.toml")).unwrap();
+    assert!(run(&base, "data", ALL).await.unwrap_err().contains("tiers.toml"));
+}
+
+#[tokio::test]
+async fn another_clusters_directory_is_refused_before_anything_is_recorded() {
+    let holder = tempfile::tempdir().unwrap();
+    let (base, data) = (holder.path(), holder.path().join("data"));
+    run(base, "other", "").await.unwrap();
+    run(base, "data", "").await.unwrap();
+    let error = run(base, "data", "--warm-dir @/other").await.unwrap_err();
+    assert!(error.contains("other/volume for a tier"), "{error}");
+    assert_eq!((format_of(&data).as_str(), recorded_directories(&RealDisk, &data).unwrap()), ("1\n", None));
+}

@@ -1,0 +1,135 @@
+//! The validation of flags, and the sizes derived from them.
+
+use std::time::Duration;
+
+use hay_common::limits::GIB;
+use hay_common::tiers::TieringPolicy;
+
+use super::{parsed, tiers};
+use crate::roles::VolumeServerArgs;
+use crate::tiers::config::{CacheSize, reserve_bytes, resolved, room_bytes};
+use crate::tiers::{TieringFlags, WeightFlags};
+
+const MIB: u64 = 1 << 20;
+
+#[test]
+fn contradictory_tiers_are_refused() {
+    for (flags, cause) in [
+        ("--hot-max-size 511MiB", "at least 512 MiB"),
+        ("--warm-dir /t/w --warm-max-size 1MB", "at least 512 MiB"),
+        ("--warm-max-size 1GB", "warm.dir"),
+        ("--cold-endpoint http://127.0.0.1:9", "cold.url"),
+        ("--cold-shared", "cold.url"),
+        ("--cold-url ftp://a/b", "storage.tiers.cold"),
+        ("--hot-dir /t/a --warm-dir /t/b/../a/", "same or nested"),
+        ("--hot-dir /t/a/b --warm-dir /t/a", "same or nested"),
+        ("--warm-dir /t/a --cold-url file:///t/a/b", "same or nested"),
+        ("--warm-dir /t/data", "same or nested"),
+        ("--warm-dir /t/data/volume/w", "overlaps"),
+        ("--cold-url file:///t/data/cold", "overlaps"),
+        ("--promoted-percent 91", "91"),
+        ("--hot-max-size 512MiB --promoted-percent 90 --warm-dir /t/w", "leaves only"),
+    ] {
+        let error = tiers(flags).unwrap_err();
+        assert!(error.contains(cause), "{flags}: {error}");
+    }
+}
+
+#[test]
+fn any_subset_of_tiers_is_valid_and_may_share_a_disk_with_the_data_directory() {
+    assert!(!tiers("").unwrap().configured);
+    for flags in [
+        "--hot-max-size 512MiB",
+        "--warm-dir /t/w",
+        "--cold-url s3://archive/hay",
+        "--hot-dir /t/data --warm-dir /t/w",
+        "--hot-dir /t/h --warm-dir /t/data",
+        "--hot-dir /t/data/h --warm-dir /t/data/hh",
+        "--hot-dir /t",
+    ] {
+        assert!(tiers(flags).unwrap().configured, "{flags}");
+    }
+}
+
+#[test]
+fn symbolic_links_and_relative_paths_are_resolved() {
+    let dir = tempfile::tempdir().unwrap();
+    let real = dir.path().canonicalize().unwrap();
+    std::os::unix::fs::symlink(&real, real.join("link")).unwrap();
+    assert_eq!(resolved(&real.join("link/./new/x/..")).unwrap(), real.join("new"));
+    let archive = std::env::current_dir().unwrap().canonicalize().unwrap().join("archive");
+    assert_eq!(tiers("--cold-url file://./archive").unwrap().bucket_directory(), Some(archive));
+}
+
+#[test]
+fn promoted_copies_get_a_share_only_if_there_is_a_colder_tier() {
+    let sizes = |flags| tiers(flags).map(|tiers| (tiers.directories[0].capacity_bytes, tiers.cache)).unwrap();
+    assert_eq!(sizes("--hot-max-size 1GB"), (Some(1_000_000_000), None));
+    assert_eq!(sizes("--hot-max-size 1GB --warm-dir /t/w --promoted-percent 0"), (Some(1_000_000_000), None));
+    let halves = (Some(300_000_000), Some(CacheSize::Bytes(300_000_000)));
+    assert_eq!(sizes("--hot-max-size 600MB --cold-url s3://archive/hay"), halves);
+    assert_eq!(sizes("--warm-dir /t/w"), (None, Some(CacheSize::OfDisk)));
+}
+
+#[test]
+fn room_and_reserve_shrink_with_the_capacity() {
+    assert_eq!([96 * MIB, 4 * GIB, 100 * GIB].map(room_bytes), [32 * MIB, 64 * MIB, 256 * MIB]);
+    assert_eq!(
+        [96 * MIB, 4 * GIB, 100 * GIB].map(|bytes| reserve_bytes(bytes, None)),
+        [32 * MIB, 256 * MIB, GIB]
+    );
+    assert_eq!([0, GIB, GIB + 1].map(|given| reserve_bytes(4 * GIB, Some(given))), [0, GIB, 256 * MIB]);
+}
+
+#[test]
+fn a_volume_server_has_further_rules() {
+    let resolve = |flags: &str| {
+        let args: VolumeServerArgs =
+            parsed(&format!("--dir /t/data --cluster-key k --masters a:1 {flags}")).unwrap();
+        args.resolved_tiers().map_err(|error| error.to_string())
+    };
+    for (flags, cause) in [
+        ("--cold-url file:///t/c", "cold.shared"),
+        ("--tier warm --hot-max-size 1GB", "--tier warm"),
+        ("--tier cold --warm-dir /t/w", "--tier cold"),
+        ("--warm-listen 127.0.0.1:1", "warm.dir"),
+        ("--cold-listen 127.0.0.1:1", "cold.url"),
+    ] {
+        assert!(resolve(flags).unwrap_err().contains(cause), "{flags}");
+    }
+    assert_eq!(resolve("--tier warm --cold-url file:///t/c --cold-shared").unwrap().cache, None);
+}
+
+#[test]
+fn a_policy_exists_only_if_a_flag_is_given_and_its_thresholds_are_ordered() {
+    let policy = |flags| parsed::<TieringFlags>(flags)?.policy().map_err(|error| error.to_string());
+    assert_eq!(policy(""), Ok(None));
+    let soon = TieringPolicy { cold_after: Duration::from_secs(1), ..TieringPolicy::default() };
+    assert_eq!(policy("--cold-after 1s"), Ok(Some(soon)));
+    for (flags, cause) in [
+        ("--pressure-percent 70", "relief_percent (70) must be below"),
+        ("--pressure-percent 101", "101"),
+        ("--warm-after 2s --cold-after 1s", "cold_after is shorter"),
+        ("--promote-window 0", "longer than 0"),
+        ("--check-every 0s", "longer than 0"),
+        ("--move-rate 0", "greater than 0"),
+        ("--promote-reads 1001", "1001"),
+    ] {
+        assert!(policy(flags).unwrap_err().contains(cause), "{flags}");
+    }
+}
+
+#[test]
+fn weights_are_bounded_and_given_once() {
+    let weights = |flags| parsed::<WeightFlags>(flags)?.by_tenant().map_err(|error| error.to_string());
+    assert_eq!(weights("--tenant-weight a=64,b=c=0"), Ok(vec![("a".to_owned(), 64), ("b=c".to_owned(), 0)]));
+    for (flags, cause) in [
+        ("--tenant-weight a=65", "0 to 64"),
+        ("--default-weight 65", "0 to 64"),
+        ("--tenant-weight a", "TENANT=WEIGHT"),
+        ("--tenant-weight =1", "TENANT=WEIGHT"),
+        ("--tenant-weight a=1,a=2", "twice"),
+    ] {
+        assert!(weights(flags).unwrap_err().contains(cause), "{flags}");
+    }
+}
