@@ -157,7 +157,7 @@ fn tenant_weights_are_a_map_whose_keys_are_kept_as_written() {
 fn every_tier_flag_has_a_setting_in_its_section() {
     let file = "dir: d\ncluster_key: k\nmasters: [a:1]\nstorage:\n  tiers:\n    hot: {promoted_percent: 10}\n    \
                 warm: {dir: w, listen: '127.0.0.1:2'}\n    \
-                cold: {url: 'file://c', region: r, shared: True, listen: '127.0.0.1:3'}";
+                cold: {url: 's3://c', region: r, shared: True, listen: '127.0.0.1:3'}";
     let Typed::VolumeServer(args) = typed_from("a.yaml", "volume-server", file, &[]).unwrap() else {
         panic!()
     };
