@@ -5,6 +5,7 @@
 //!
 //! When all disks are full but demotion is freeing space, a write waits instead of failing.
 
+use std::pin::Pin;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use hay_common::limits::SMALL_CONTENT_BYTES_MAX;
 use hay_common::model::{Codec, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use tokio::time::Instant;
+use tokio::time::Sleep;
 
 use crate::grpc::volume::Needle;
 use crate::hedges::HedgeBudget;
@@ -126,8 +127,8 @@ impl Writer {
                 code => !has_volume && elsewhere(code),
             };
             if lacks_space && self.0.master.is_demoting() {
-                let deadline = *deadline.get_or_insert_with(|| Instant::now() + DEMOTION_WAIT);
-                self.wait_for_demotion(deadline, &failure).await?;
+                let deadline = deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(DEMOTION_WAIT)));
+                self.wait_for_demotion(deadline.as_mut(), &failure).await?;
                 attempt = 0;
                 continue;
             }
@@ -140,8 +141,9 @@ impl Writer {
     }
 
     /// Requests a new lease and pauses before the next attempt. Fails once `deadline` has passed.
-    async fn wait_for_demotion(&self, deadline: Instant, cause: &Failure) -> Result<(), Failure> {
-        if Instant::now() >= deadline {
+    async fn wait_for_demotion(&self, deadline: Pin<&mut Sleep>, cause: &Failure) -> Result<(), Failure> {
+        self.0.master.request_lease();
+        if tokio::time::timeout(DEMOTION_RETRY, deadline).await.is_ok() {
             let text = format!(
                 "no space for new content after {} s: demotion is not keeping up with writes ({cause}); \
                  retry later, or check `hay tier status`",
@@ -149,8 +151,6 @@ impl Writer {
             );
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }
-        self.0.master.request_lease();
-        tokio::time::sleep(DEMOTION_RETRY).await;
         Ok(())
     }
 

@@ -23,8 +23,6 @@ pub enum MoveRefusal {
     UnknownTarget(String),
     #[error("it is already there")]
     AlreadyThere,
-    #[error("it is empty")]
-    Empty,
     #[error("job {0} is moving it elsewhere; wait, or run `hay job cancel {0}`")]
     Moving(u64),
     #[error("{0}")]
@@ -57,9 +55,6 @@ pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRefu
     }
     if let Some(reason) = obstacle(view, id, volume) {
         return Err(MoveRefusal::Blocked(reason));
-    }
-    if view.is_blank(id, volume) {
-        return Err(MoveRefusal::Empty);
     }
     let is_within_tier = leaving.is_empty();
     if is_within_tier {

@@ -102,6 +102,9 @@ pub(super) fn next(
     if let Some(reason) = obstacle(view, id, volume) {
         return Next::Blocked(reason);
     }
+    if awaits_audit(view, id, volume) {
+        return Next::Wait("the volume has not been compared with the bucket yet");
+    }
     if volume.state != VolumeState::Sealed || view.is_blank(id, volume) {
         return Next::Wait("the volume is being sealed");
     }
@@ -118,6 +121,13 @@ pub(super) fn next(
             None => Next::Wait("the target is receiving another volume"),
         },
     }
+}
+
+/// Whether the size of a cold volume is still unknown, as it is after a restart.
+pub(super) fn awaits_audit(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    let is_unaudited =
+        |node| view.live.report(node, id, view.now).is_some_and(|report| report.tiering.bucket.is_none());
+    volume.members.iter().any(|member| view.state.is_bucket_server(member.node) && is_unaudited(member.node))
 }
 
 /// Why the volume cannot be copied safely now.
@@ -141,9 +151,6 @@ pub(super) fn obstacle(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option
             }
             Some(report) if report.filling || view.is_set_back(node, id) => {
                 "is incomplete; run `hay volume repair`"
-            }
-            Some(report) if view.state.is_bucket_server(node) && report.tiering.bucket.is_none() => {
-                "has not been compared with the bucket yet"
             }
             Some(_) if view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_some()) => {
                 "needs the bucket, which is failing; see `hay tier status`"

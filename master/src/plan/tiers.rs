@@ -9,7 +9,9 @@ use hay_common::tiers::{BUCKET_LABEL, Heat, MoveReason, Tier, TieringPolicy};
 
 use super::View;
 use super::decide::reports;
-use super::moves::{bytes_in, data_bytes, is_in, misplaced, obstacle, receivers, spare_bytes, transfers};
+use super::moves::{
+    awaits_audit, bytes_in, data_bytes, is_in, misplaced, obstacle, receivers, spare_bytes, transfers,
+};
 use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER};
 use crate::state::{Goal, State, Volume};
 
@@ -136,6 +138,7 @@ impl<'a> Candidate<'a> {
         if is_taken
             || reports(view, id, volume).all(|report| report.needles == 0)
             || obstacle(view, id, volume).is_some()
+            || awaits_audit(view, id, volume)
         {
             return None;
         }

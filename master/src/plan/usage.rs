@@ -6,6 +6,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{ServerTiering, Tier, TierStatus, TierUsage};
 
 use super::View;
+use super::tiers::{Scope, plan_tiers, pressured};
 use crate::limits::STATUS_VOLUMES_MAX;
 
 pub fn tier_status(view: &View<'_>) -> TierStatus {
@@ -115,22 +116,22 @@ pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
 }
 
 /// Directories that should be demoting volumes and are not.
-fn full_directories<'a>(view: &'a View<'_>) -> impl Iterator<Item = String> + 'a {
-    let is_relieved = |node: NodeId| {
-        let volumes = view.state.moves.jobs.keys().filter_map(|id| view.state.volumes.get(id));
-        view.state.moves.releases.keys().any(|(_, former)| *former == node)
-            || volumes.into_iter().any(|volume| volume.has_member(node))
+fn full_directories(view: &View<'_>) -> Vec<String> {
+    let Some(policy) = view.tiering() else { return Vec::new() };
+    // The time affects only which volumes are chosen.
+    let planned = plan_tiers(view, 0, Scope::Urgent, 1).moves;
+    let is_relieved = |node: &NodeId| {
+        let moving = view.state.moves.jobs.keys().chain(planned.iter().map(|(id, _)| id));
+        view.state.moves.releases.keys().any(|(_, former)| former == node)
+            || moving.filter_map(|id| view.state.volumes.get(id)).any(|volume| volume.has_member(*node))
     };
-    let stuck = view
-        .live
-        .moves
-        .pressured
-        .iter()
-        .filter(move |node| !is_relieved(**node) && view.state.held_count(**node) > 0);
+    let stuck = pressured(view, &policy)
+        .into_iter()
+        .filter(|node| !is_relieved(node) && view.state.held_count(*node) > 0);
     stuck.map(|node| {
-        let address = view.state.peer(*node).address;
+        let address = view.state.peer(node).address;
         format!("the directory of {address} is nearly full and no volume is leaving it; add space to a slower tier, or repair its volumes")
-    })
+    }).collect()
 }
 
 fn without_promotion(view: &View<'_>) -> Option<String> {

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 
 use hay_common::disk::RealDisk;
 use hay_common::model::SizeClass;
+use hay_common::tiers::MoveReason;
 use hay_consensus::{StateError, StateMachine};
 use hay_simulated_disk::{Choices, damage};
 use proptest::prelude::*;
@@ -24,6 +25,24 @@ fn class(replicas: u8) -> Class {
 
 fn new_volume(nodes: &[u8]) -> NewVolume {
     NewVolume { class: class(nodes.len() as u8), nodes: nodes.iter().map(|n| node(*n)).collect() }
+}
+
+fn goal(target: Option<NodeId>) -> Goal {
+    Goal { tier: "warm".to_owned(), source: None, target, reason: MoveReason::Idle }
+}
+
+fn any_move_step() -> impl Strategy<Value = MoveStep> {
+    (0..9, (1u64..7).prop_map(Epoch), 1u64..4, 0u8..4, 0u8..4).prop_map(|(kind, epoch, job, one, other)| {
+        match kind {
+            0 => MoveStep::Begin(goal(None)),
+            1..=3 => MoveStep::Copy { epoch, transfer: Transfer { source: node(one), target: node(other) } },
+            4 => MoveStep::Commit { epoch },
+            5 => MoveStep::Abort { epoch },
+            6 => MoveStep::Pause { job, paused: one < 2 },
+            7 => MoveStep::End { job },
+            _ => MoveStep::Released { node: node(one), epoch },
+        }
+    })
 }
 
 fn any_command() -> impl Strategy<Value = Command> {
@@ -49,6 +68,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         }),
         of_member.clone().prop_map(|(volume, epoch, target)| Command::Complete { volume, epoch, target }),
         of_member.prop_map(|(volume, _, target)| Command::CancelFill { volume, target }),
+        (volume.clone(), any_move_step()).prop_map(|(volume, step)| Command::Move { volume, step }),
         (volume.clone(), epoch.clone()).prop_map(|(volume, epoch)| Command::Remove { volume, epoch }),
         (0u8..4).prop_map(|n| Command::Forget { node: node(n) }),
         (0u8..4, 0u8..3).prop_map(|(n, port)| Command::Register { node: node(n), info: info(port) }),
@@ -216,6 +236,31 @@ fn golden_bytes_of_commands() {
     assert_eq!(Command::decode(&[1, 4, 7, 0xac, 2, 2, 0]), Err(DecodeError::Malformed));
 }
 
+#[test]
+fn golden_bytes_of_move_commands() {
+    let (epoch, id) = (Epoch(2), [&[16][..], &[9; 16]].concat());
+    let target = NodeId::from_slice(&[9; 16]).unwrap();
+    let steps = [
+        (MoveStep::Begin(goal(Some(target))), [&b"\0\x04warm\0\x01"[..], &id, &[3]].concat()),
+        (
+            MoveStep::Copy { epoch, transfer: Transfer { source: target, target } },
+            [&[1, 2][..], &id, &id].concat(),
+        ),
+        (MoveStep::Commit { epoch }, vec![2, 2]),
+        (MoveStep::Abort { epoch }, vec![3, 2]),
+        (MoveStep::Pause { job: 8, paused: true }, vec![4, 8, 1]),
+        (MoveStep::End { job: 8 }, vec![5, 8]),
+        (MoveStep::Released { node: target, epoch }, [&[6][..], &id, &[2]].concat()),
+        (MoveStep::Purged { epoch }, vec![7, 2]),
+    ];
+    for (step, bytes) in steps {
+        assert_eq!(
+            Command::Move { volume: VolumeId(7), step }.encode().unwrap(),
+            [&[5, 22, 7][..], &bytes].concat()
+        );
+    }
+}
+
 /// A state with one writable volume, one being sealed and one being created.
 fn populated() -> State {
     let mut state = State::default();
@@ -304,7 +349,8 @@ fn a_snapshot_has_a_newer_format_only_where_there_is_something_that_needs_it() {
         is_sealed: true,
         nodes: vec![node(1), node(2)],
     };
-    for (format, next) in [(1, Command::GoOn), (2, mix), (3, Command::GoOn)] {
+    let begin = Command::Move { volume: VolumeId(1), step: MoveStep::Begin(goal(None)) };
+    for (format, next) in [(1, Command::GoOn), (2, mix), (3, begin), (4, Command::GoOn)] {
         machine.snapshot(dir.path()).unwrap();
         assert_eq!(std::fs::read(dir.path().join("state")).unwrap()[8..12], [format, 0, 0, 0]);
         let (mut other, copy) = Machine::new(RealDisk::shared());

@@ -25,6 +25,7 @@ pub(super) struct Audited {
 /// What a volume's live stubs refer to.
 #[derive(Default)]
 struct References {
+    stubs: u64,
     live_bytes: u64,
     /// The least size that each object must have.
     objects: BTreeMap<ObjectName, u64>,
@@ -83,6 +84,7 @@ impl Cold {
         while let Some(at) = from {
             let (stubs, next) = self.stubs(volume, at).await?;
             for (cookie, stub) in stubs {
+                found.stubs += 1;
                 found.live_bytes += u64::from(stub.length);
                 let least = found.objects.entry(stub.object).or_default();
                 *least = (*least).max(u64::from(stub.offset) + u64::from(stub.length));
@@ -100,7 +102,11 @@ impl Cold {
     /// replica can name them, because a file is not a source until its fill ends.
     pub async fn delete_unused(&self, volume: VolumeId) -> Result<(), ColdError> {
         let Some(state) = self.store.state(volume) else { return Ok(()) };
-        let used = self.references(volume).await?.objects;
+        let References { stubs, objects: used, .. } = self.references(volume).await?;
+        // A listing skips what it cannot read.
+        if self.store.version(volume) != Some((state.incarnation, stubs)) {
+            return Err(ColdError::Index("some stubs cannot be read".to_owned()));
+        }
         let is_unused = |object: ObjectName| object.file == state.incarnation && !used.contains_key(&object);
         self.bucket.delete_where(volume, &is_unused).await?;
         Ok(())

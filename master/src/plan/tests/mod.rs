@@ -7,14 +7,17 @@ mod growing;
 mod leftovers;
 mod manual;
 mod mixed;
+mod moves;
 mod repairs;
 mod spread;
+mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{Epoch, NodeId};
 use hay_common::limits::{GIB, HEARTBEAT_COMMAND_AGAIN, HEARTBEAT_GONE, HEARTBEAT_TIMEOUT};
 use hay_common::model::volumes_digest;
+use hay_common::tiers::{Cleanup, CleanupKind, ServerTiering};
 use proptest::prelude::*;
 use tokio::sync::mpsc;
 
@@ -35,6 +38,8 @@ struct World {
     /// Whether volumes are treated as non-empty when they are sealed.
     is_written: bool,
     lacking: Lacking,
+    /// The tier label and report of each server that supports moves.
+    directories: BTreeMap<u8, (&'static str, ServerTiering)>,
 }
 
 struct Server {
@@ -44,6 +49,7 @@ struct Server {
     free_bytes: u64,
     reserve_bytes: u64,
     total_bytes: u64,
+    cleaned: Vec<Cleanup>,
 }
 
 fn id(n: u8) -> NodeId {
@@ -89,6 +95,7 @@ impl World {
             paused: BTreeSet::new(),
             is_written: true,
             lacking: Lacking::default(),
+            directories: BTreeMap::new(),
         };
         world.live.begin(world.now);
         world.state.apply(Command::Configure(Configuration { replicas }));
@@ -100,14 +107,26 @@ impl World {
     }
 
     fn connect(&mut self, n: u8, volumes: BTreeMap<VolumeId, VolumeReport>) {
-        self.state.apply(Command::Register { node: id(n), info: info(n) });
+        self.state.apply(Command::Register { node: id(n), info: self.info(n) });
         let (tx, commands) = mpsc::channel(100);
         let session = self.live.connect(id(n), tx, self.now);
         // This server does not report its disk size.
         let (free_bytes, reserve_bytes, total_bytes) = (100 * GIB, GIB, 0);
-        let server = Server { session, commands, volumes, free_bytes, reserve_bytes, total_bytes };
+        let server = Server {
+            session,
+            commands,
+            volumes,
+            free_bytes,
+            reserve_bytes,
+            total_bytes,
+            cleaned: Vec::new(),
+        };
         self.servers.insert(n, server);
         self.report(n);
+    }
+
+    fn info(&self, n: u8) -> Node {
+        self.directories.get(&n).map_or(info(n), |(tier, _)| Node { tier: (*tier).to_owned(), ..info(n) })
     }
 
     fn report(&mut self, n: u8) {
@@ -116,7 +135,7 @@ impl World {
         let report = Report {
             full: true,
             node: id(n),
-            info: info(n),
+            info: self.info(n),
             digest: volumes_digest(volumes.iter().map(|v| (v.id, v.epoch, v.state))),
             volumes,
             removed: Vec::new(),
@@ -126,8 +145,8 @@ impl World {
             sequence: 1,
             partial: false,
             instance: None,
-            tiering: None,
-            cleaned: Vec::new(),
+            tiering: self.directories.get(&n).map(|(_, tiering)| tiering.clone()),
+            cleaned: server.cleaned.clone(),
         };
         assert_eq!(self.live.hear(server.session, report, self.now), Heard::Known);
     }
@@ -182,7 +201,14 @@ impl World {
                     let may_go = |v: &VolumeReport| confirmed.iter().any(|c| c.gone && c.volume == v.id);
                     server.volumes.retain(|_, volume| volume.needles > 0 || !may_go(volume));
                 }
-                Down::FullReport | Down::Acknowledge { .. } | Down::Release { .. } | Down::Purge { .. } => {}
+                Down::FullReport | Down::Acknowledge { .. } => {}
+                Down::Release { volume, epoch, .. } => {
+                    server.volumes.remove(&volume);
+                    server.cleaned.push(Cleanup { kind: CleanupKind::Release, volume, epoch });
+                }
+                Down::Purge { volume, epoch } => {
+                    server.cleaned.push(Cleanup { kind: CleanupKind::Purge, volume, epoch });
+                }
                 Down::Fill { volume, epoch, class, .. } => {
                     let (state, needles) = (VolumeState::Sealed, u64::from(self.is_written));
                     let report = VolumeReport { state, needles, ..fresh(volume, epoch, class) };
@@ -488,6 +514,7 @@ fn what_is_in_a_part_of_a_report_that_has_not_come_yet_is_not_lost() {
                 free_bytes: 100 * GIB,
                 reserve_bytes: GIB,
                 total_bytes: 0,
+                cleaned: Vec::new(),
             };
             world.servers.insert(1, server);
         }

@@ -145,5 +145,8 @@ fn rules_what_is_for_tests_is_for_tests_alone() {
 fn rules_the_tests_do_not_link_the_services() {
     // The tests drive the real binary, so linking RocksDB a second time would gain nothing.
     let linked: Vec<String> = dependencies()["hay-e2e"].keys().cloned().collect();
-    assert_eq!(linked, ["hay-client", "hay-common", "hay-features", "hay-proto", "hay-real-postgres"]);
+    assert_eq!(
+        linked,
+        ["hay-bucket-mock", "hay-client", "hay-common", "hay-features", "hay-proto", "hay-real-postgres"]
+    );
 }

@@ -125,7 +125,7 @@ async fn tiers_promote_by_weight_and_maintain_cold_volumes() {
     let (dir, found) = (store.home.path_text("data"), store.home.path_text("found"));
     let report = offline(&["fsck", &dir]);
     assert!(report.contains("nothing is wrong"), "{report}");
-    assert!(cold.iter().all(|id| report.contains(&format!("volume {id}:"))), "{cold:?}: {report}");
+    assert!(cold.iter().all(|id| report.contains(&format!("volume {id}, sealed:"))), "{cold:?}: {report}");
     std::fs::remove_dir_all(store.home.path("data/filer")).unwrap();
     offline(&["filer", "find-backup", "--dir", &dir, "--to", &found]);
     offline(&["filer", "restore", "--from", &found, "--dir", &dir]);

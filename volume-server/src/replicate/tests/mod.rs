@@ -9,6 +9,7 @@ mod fills;
 mod histories;
 mod links;
 mod mixed;
+mod moves;
 mod plain;
 mod wire;
 

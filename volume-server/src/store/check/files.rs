@@ -130,7 +130,7 @@ fn leftover(
     let volume = stem.parse().ok().map(VolumeId).filter(|_| stem.len() >= 8);
     let note = |what: &str| Ok(Some(Finding::note(name, what)));
     match (volume, ending) {
-        (None, "") if ["lock", "node", "inventory", "lost+found"].contains(&stem) => Ok(None),
+        (None, "") if ["lock", "node", "inventory", "heat", "lost+found"].contains(&stem) => Ok(None),
         (None, _) if rows::is_index(&text) => Ok(None),
         (_, ending) if ending == "new" || ending.ends_with(".new") => note(
             "the writing of a file was cut short; the old one stands, and the next writing replaces this",

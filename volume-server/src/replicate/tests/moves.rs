@@ -1,0 +1,379 @@
+//! Moves a volume between directories and a bucket on simulated disks. The tests act as the masters.
+
+use std::time::Duration;
+
+use hay_bucket::Bucket;
+use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind, Heat, MoveOptions};
+use hay_proto::convert::WireId;
+use hay_proto::rpc::DynVolume;
+use hay_simulated_disk::{Choices, Death, SimulatedDisk};
+
+use super::super::Fill;
+use super::super::moves::CleanupOrder;
+use super::*;
+use crate::TierRole;
+use crate::store::NewNeedle;
+use crate::store::rules::{Rule, break_rule};
+
+const HOT: usize = 0;
+const WARM: usize = 1;
+const COLD: usize = 2;
+const OTHER_COLD: usize = 3;
+const LABELS: [&str; 4] = ["hot", "warm", BUCKET_LABEL, BUCKET_LABEL];
+/// The length of each needle. A needle's key is its position.
+const LENGTHS: [usize; 4] = [1, 3_000, 70_000, 500];
+const DELETED: u128 = 3;
+
+struct Cluster {
+    links: Arc<Links>,
+    disks: Vec<SimulatedDisk>,
+    bucket: Arc<Bucket>,
+    epoch: Epoch,
+    members: Vec<usize>,
+    target: Option<usize>,
+    crashes: u32,
+}
+
+impl Cluster {
+    /// A sealed volume with one deleted needle, on the servers in `members`.
+    async fn new(members: &[usize], seed: u64) -> Self {
+        let mut cluster = Self {
+            links: Links::between(LABELS.len()),
+            disks: LABELS.iter().map(|_| SimulatedDisk::new(Choices::seeded(seed))).collect(),
+            bucket: Bucket::in_memory(key().cluster(), SystemClock::shared()),
+            epoch: Epoch(2),
+            members: members.to_vec(),
+            target: None,
+            crashes: 0,
+        };
+        for n in 0..LABELS.len() {
+            cluster.start(n).await;
+        }
+        for core in members.iter().map(|n| cluster.core(*n)) {
+            core.replication.create(VOLUME, FIRST, SizeClass::Small, &cluster.peers(members)).unwrap();
+            let new = |(key, length)| {
+                NewNeedle::new(FIRST, NeedleKey(key), COOKIE, 0, vec![data(key, length)], None).unwrap()
+            };
+            let stored = core.store().append(VOLUME, (0..).zip(LENGTHS).map(new).collect()).await;
+            assert!(stored.iter().all(Result::is_ok));
+            core.store().seal(VOLUME, cluster.epoch).unwrap();
+            core.store().delete(VOLUME, vec![(NeedleKey(DELETED), COOKIE)]).unwrap();
+        }
+        cluster.settle().await;
+        cluster
+    }
+
+    async fn start(&mut self, n: usize) {
+        let store =
+            StoreConfig { zero_ahead_bytes: 0, reserve_bytes: 0, ..StoreConfig::new("/d", key().cluster()) };
+        let (rack, zone, tier) = (String::new(), String::new(), LABELS[n].to_owned());
+        let links = self.links.clone();
+        let deps = Deps {
+            disk: self.disks[n].start(),
+            clock: SystemClock::shared(),
+            random: SeededRandom::shared(u64::from(self.crashes) * 10 + n as u64),
+            lease_key: key().public(),
+            master: Box::new(move |_| hears()),
+            peers: Box::new(move |node| links.peers(n, node)),
+        };
+        let role = TierRole { bucket: (n >= COLD).then(|| self.bucket.clone()), ..TierRole::default() };
+        let config = VolumeServerConfig { store, address: address(n), rack, zone, tier };
+        self.links.place(n, Some(VolumeServer::start_in_tier(config, deps, role).await.unwrap()));
+    }
+
+    async fn stop(&self, n: usize) {
+        let core = self.core(n);
+        self.links.place(n, None);
+        core.shutdown().await;
+    }
+
+    fn core(&self, n: usize) -> Arc<VolumeServer> {
+        self.links.core(n).unwrap()
+    }
+
+    fn peers(&self, servers: &[usize]) -> Vec<Member> {
+        servers.iter().map(|n| Member { node: self.core(*n).node(), address: address(*n) }).collect()
+    }
+
+    /// Restarts the servers that have crashed, and confirms the members and the target in the current epoch.
+    async fn settle(&mut self) {
+        loop {
+            for n in 0..LABELS.len() {
+                if self.disks[n].has_died() {
+                    self.stop(n).await;
+                    self.crashes += 1;
+                    self.start(n).await;
+                }
+            }
+            let whole = self.members.iter().map(|n| (*n, Part::Whole));
+            for (n, part) in whole.chain(self.target.map(|n| (n, Part::Filling))) {
+                let (epoch, members) = (self.epoch, self.peers(&self.members));
+                let confirmation =
+                    Confirmation { volume: VOLUME, epoch, state: VolumeState::Sealed, part, members };
+                let confirmed = self.core(n).replication.confirm(&confirmation);
+                assert!(confirmed.is_ok() || self.disks[n].has_died(), "{confirmed:?}");
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            if !self.disks.iter().any(SimulatedDisk::has_died) {
+                return;
+            }
+        }
+    }
+
+    /// Checks that every member gives a gateway all needles, except the deleted one.
+    async fn check(&self) -> Result<(), String> {
+        let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
+        let item = |key| v1::ReadItem {
+            volume: VOLUME.0,
+            key: NeedleKey(key).to_wire(),
+            cookie: COOKIE.0,
+            ..Default::default()
+        };
+        for n in &self.members {
+            let gateway = Peer { role: Role::Gateway, node: NodeId::from_random(77) };
+            let server: DynVolume =
+                direct_volume(self.links.behind(LABELS.len(), *n), guard.clone(), gateway);
+            let request = v1::ReadBatchRequest { items: (0..LENGTHS.len() as u128).map(item).collect() };
+            let results = server.read_batch(tonic::Request::new(request)).await.unwrap().into_inner().results;
+            assert_eq!(results.len(), LENGTHS.len());
+            for ((key, length), result) in (0..).zip(LENGTHS).zip(results) {
+                if (result.failure.is_none() && result.data == data(key, length)) == (key == DELETED) {
+                    return Err(format!("needle {key} on server {n}: {:?}", result.failure));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn begin(&mut self, target: usize) {
+        (self.epoch.0, self.target) = (self.epoch.0 + 1, Some(target));
+        self.settle().await;
+    }
+
+    /// Sends the target one copy order. Returns whether it then reports a verified copy.
+    async fn copy(&mut self, source: usize) -> bool {
+        let target = self.target.unwrap();
+        let after: Vec<usize> = self.members.iter().map(|n| if *n == source { target } else { *n }).collect();
+        let fill = Fill {
+            volume: VOLUME,
+            epoch: self.epoch,
+            class: SizeClass::Small,
+            sources: self.peers(&self.members),
+            members: self.peers(&after),
+            size_bytes: 0,
+            mixed: false,
+            move_options: Some(MoveOptions { bytes_per_s: 1 << 30, heat: Heat::default() }),
+        };
+        let (core, (_stop, stopped)) = (self.core(target), tokio::sync::watch::channel(false));
+        core.replication.fill(fill, stopped);
+        while core.replication.fills.available_permits() == 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        self.settle().await;
+        self.core(target).store().state(VOLUME).is_some_and(|state| !state.filling && state.sealed.is_some())
+    }
+
+    /// Replaces the source with the target, and returns the source's release order.
+    async fn commit(&mut self, source: usize) -> CleanupOrder {
+        let target = self.target.take().unwrap();
+        self.members.iter_mut().filter(|n| **n == source).for_each(|n| *n = target);
+        self.epoch.0 += 1;
+        self.settle().await;
+        let cleanup = Cleanup { kind: CleanupKind::Release, volume: VOLUME, epoch: self.epoch };
+        CleanupOrder { cleanup, members: Some(self.peers(&self.members)) }
+    }
+
+    /// Sends an order once. Returns whether the server acknowledged it.
+    async fn clean_up(&mut self, n: usize, order: &CleanupOrder) -> bool {
+        let is_done = self.core(n).replication.clean_up_now(order).await.is_ok() && !self.disks[n].has_died();
+        self.settle().await;
+        is_done
+    }
+
+    /// Runs a whole move, repeating each order once if a crash interrupts it.
+    async fn transfer(&mut self, source: usize, target: usize) -> Result<CleanupOrder, String> {
+        self.begin(target).await;
+        if !self.copy(source).await {
+            self.check().await?;
+            if !self.copy(source).await {
+                return Err(format!("the copy does not resume: {:?}", self.core(target).replication.infos()));
+            }
+        }
+        let release = self.commit(source).await;
+        let purge =
+            CleanupOrder { cleanup: Cleanup { kind: CleanupKind::Purge, ..release.cleanup }, members: None };
+        let has_left_bucket = source >= COLD && self.members.iter().all(|n| *n < COLD);
+        for order in [&release].into_iter().chain(has_left_bucket.then_some(&purge)) {
+            self.check().await?;
+            if !self.clean_up(source, order).await {
+                self.check().await?;
+                self.clean_up(source, order).await.then_some(()).ok_or("the cleanup does not resume")?;
+            }
+        }
+        self.check().await.map(|()| release)
+    }
+
+    fn files(&self, n: usize) -> Vec<String> {
+        let image = self.disks[n].image();
+        let names = image.paths().map(|path| path.to_str().unwrap().to_owned());
+        names.filter(|name| name.contains("00000007")).collect()
+    }
+
+    async fn bucket_bytes(&self) -> u64 {
+        self.bucket.list(VOLUME).await.unwrap().values().sum()
+    }
+
+    async fn end(self) {
+        for n in 0..LABELS.len() {
+            self.stop(n).await;
+        }
+    }
+}
+
+/// Crashes the source, and then the target, at each disk change of a move in turn.
+async fn crash_at_every_change(source: usize, target: usize) {
+    let live_bytes = LENGTHS[..DELETED as usize].iter().sum::<usize>() as u64;
+    for (victim, death) in
+        [source, target].into_iter().flat_map(|n| [(n, Death::Killed), (n, Death::PowerLost)])
+    {
+        for change in 1.. {
+            let when = format!("server {victim}, {death:?} at change {change}");
+            let mut cluster = Cluster::new(&[HOT], change.into()).await;
+            if source != HOT {
+                cluster.transfer(HOT, source).await.unwrap();
+            }
+            cluster.disks[victim].die_in(Some((change, death)));
+            cluster.transfer(source, target).await.unwrap_or_else(|error| panic!("{when}: {error}"));
+            cluster.disks[victim].die_in(None);
+
+            // The result is durable.
+            let has_crashed = cluster.crashes > 0;
+            cluster.disks.iter().for_each(|disk| disk.end(Death::PowerLost));
+            cluster.settle().await;
+            assert_eq!(cluster.check().await, Ok(()), "{when}");
+            assert_eq!(cluster.files(source), [""; 0], "{when}");
+            let is_own = |name: &String| {
+                [".vol", ".state", ".checkpoint", ".scrub"].iter().any(|end| name.ends_with(end))
+            };
+            assert!(cluster.files(target).iter().all(is_own), "{when}: {:?}", cluster.files(target));
+            assert_eq!(cluster.bucket_bytes().await, if target >= COLD { live_bytes } else { 0 }, "{when}");
+            cluster.end().await;
+            if !has_crashed {
+                assert!(change > 10, "{when}: too few crash points");
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_between_directories_survives_a_crash_at_every_change() {
+    crash_at_every_change(HOT, WARM).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_survives_a_crash_at_every_change() {
+    crash_at_every_change(HOT, COLD).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_survives_a_crash_at_every_change() {
+    crash_at_every_change(COLD, WARM).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_of_stubs_survives_a_crash_at_every_change() {
+    crash_at_every_change(COLD, OTHER_COLD).await;
+}
+
+/// Checks that a scenario loses nothing, and that it does lose data once `rule` is broken.
+async fn depends_on(rule: Rule, scenario: impl AsyncFn() -> Cluster) {
+    for broken in [None, Some(rule)] {
+        break_rule(broken);
+        let cluster = scenario().await;
+        let checked = cluster.check().await;
+        assert_eq!(checked.is_err(), broken.is_some(), "with {broken:?} broken: {checked:?}");
+        cluster.end().await;
+    }
+}
+
+/// Moves one of two replicas to `target`, whose copy `corrupt` damages before it is finished.
+async fn move_with_damaged_copy(target: usize, corrupt: impl AsyncFnOnce(&Cluster)) -> Cluster {
+    let (source, other) = if target == WARM { (HOT, COLD) } else { (HOT, WARM) };
+    let mut cluster = Cluster::new(&[HOT, WARM], 0).await;
+    if other == COLD {
+        cluster.transfer(WARM, COLD).await.unwrap();
+    }
+    cluster.begin(target).await;
+    // All needles arrive from the first source, but the copy cannot finish without the second.
+    cluster.links.set(target, other, Fate::Cut);
+    assert!(!cluster.copy(source).await);
+    corrupt(&cluster).await;
+    cluster.links.heal();
+    if cluster.copy(source).await {
+        let release = cluster.commit(source).await;
+        cluster.clean_up(source, &release).await;
+    }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_the_disk_corrupted_does_not_replace_its_source() {
+    let corrupt = async |cluster: &Cluster| {
+        cluster.disks[WARM].spoil(|image| image.flip_bit(Path::new("/d/00000007.vol"), 8 * 40_000));
+    };
+    depends_on(Rule::CopyVerified, async || move_with_damaged_copy(WARM, corrupt).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_the_bucket_corrupted_does_not_replace_its_source() {
+    let corrupt = async |cluster: &Cluster| {
+        let (name, size) = cluster.bucket.list(VOLUME).await.unwrap().pop_first().unwrap();
+        cluster.bucket.put(VOLUME, name, vec![vec![7; size as usize].into()]).await.unwrap();
+    };
+    depends_on(Rule::CopyVerified, async || move_with_damaged_copy(COLD, corrupt).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_copy_is_not_released() {
+    depends_on(Rule::MembersChecked, async || {
+        let mut cluster = Cluster::new(&[HOT], 0).await;
+        cluster.begin(WARM).await;
+        assert!(cluster.copy(HOT).await);
+        let release = cluster.commit(HOT).await;
+        // The new replica is lost while the order is on its way.
+        cluster.stop(WARM).await;
+        cluster.disks[WARM].wipe();
+        cluster.start(WARM).await;
+        cluster.clean_up(HOT, &release).await;
+        cluster.members = vec![HOT];
+        cluster
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_release_order_is_ignored() {
+    depends_on(Rule::StaleReleaseIgnored, async || {
+        let mut cluster = Cluster::new(&[HOT], 0).await;
+        let stale = cluster.transfer(HOT, WARM).await.unwrap();
+        // The volume returns. The server that the old order names as a member still has its replica.
+        cluster.begin(HOT).await;
+        assert!(cluster.copy(WARM).await);
+        cluster.commit(WARM).await;
+        cluster.clean_up(HOT, &stale).await;
+        cluster
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_purge_order_spares_newer_objects() {
+    let mut cluster = Cluster::new(&[HOT], 0).await;
+    cluster.transfer(HOT, COLD).await.unwrap();
+    let stale = cluster.transfer(COLD, HOT).await.unwrap().cleanup;
+    cluster.transfer(HOT, COLD).await.unwrap();
+    let purge = CleanupOrder { cleanup: Cleanup { kind: CleanupKind::Purge, ..stale }, members: None };
+    assert!(cluster.clean_up(OTHER_COLD, &purge).await);
+    assert_eq!(cluster.check().await, Ok(()));
+}
