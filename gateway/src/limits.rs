@@ -214,7 +214,7 @@ pub const VAULT_ANSWER_BYTES_MAX: usize = 16 * KIB;
 
 /// How long a token's read weight is cached. A renamed tenant gets its new weight after at most this long.
 pub const WEIGHT_CACHED: Duration = Duration::from_secs(60);
-/// How long a read waits for the lookup of its tenant, and how long the default weight applies if that fails.
+/// How long a read waits for the lookup of its tenant, and how long weight 0 applies if that fails.
 pub const WEIGHT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Concurrent calls of one request for the tier of a file.
 pub const FILE_TIER_CALLS_MAX: usize = 16;

@@ -40,6 +40,8 @@ pub const VOLUMES_ADOPTED_AT_ONCE: usize = 16_384;
 pub const NODE_SUSPECTED_MAX: Duration = Duration::from_secs(30 * 60);
 /// A server with this many failed volumes gets no new ones until it restarts or they are repaired.
 pub const NODE_FAILED_VOLUMES_MAX: usize = 16;
+/// A move's copy is abandoned if the target has not created its file within this time.
+pub const COPY_START_TIMEOUT: Duration = Duration::from_mins(2);
 /// A volume is abandoned if a live server has not created it within this time.
 pub const VOLUME_CREATE_PATIENCE: Duration = Duration::from_secs(600);
 

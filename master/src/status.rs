@@ -202,6 +202,12 @@ fn in_words(view: &View<'_>, node: NodeId, why: Excluded) -> String {
     }
 }
 
+/// Counts the registered servers, except directories that were retired or replaced.
+fn servers_in_use(view: &View<'_>) -> usize {
+    let is_used = |node: NodeId| view.live.node(node).is_some() || view.tiering().is_none();
+    view.state.nodes.keys().filter(|node| is_used(**node)).count()
+}
+
 fn one_copy(replicas: u8, servers: usize) -> Option<String> {
     (replicas == 1 && servers > 1).then(|| {
         format!(
@@ -241,7 +247,7 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
     let first = [
         (!unknown.is_empty()).then(|| never_made(&unknown)),
         problem.map(|problem| format!("the leading master: {problem}")),
-        one_copy(replicas, view.state.nodes.len().saturating_sub(view.live.extra_directories())),
+        one_copy(replicas, servers_in_use(view).saturating_sub(view.live.extra_directories())),
         replaced.map(|before| {
             format!(
                 "a new volume is kept on {replicas} servers since this master leads, and was on {before} before: if nobody \

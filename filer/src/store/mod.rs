@@ -186,6 +186,16 @@ pub(crate) fn note_postgres(dir: &Path, disk: &dyn Disk) -> Result<(), OpenStore
     Ok(layout.set_in_postgres(disk, true)?)
 }
 
+/// Checks, without opening or changing anything, that `dir` holds no metadata of another engine.
+pub fn check_mode(dir: &Path, mode: PathIndexMode, disk: &dyn Disk) -> Result<(), OpenStoreError> {
+    match Layout::at(dir).current(disk)? {
+        Some((_, found)) if found != mode => {
+            Err(OpenStoreError::Mode { dir: dir.to_owned(), found, wanted: mode })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Like [`open`], but ignores the `in-postgres` marker.
 pub(crate) fn open_here(
     dir: &Path,
@@ -207,12 +217,8 @@ pub(crate) fn open_here(
         true => Some(layout.lock(disk.as_ref())?.ok_or_else(|| OpenStoreError::InUse(dir.to_owned()))?),
         false => None,
     };
-    let known = match layout.current(disk.as_ref())? {
-        Some((_, found)) if found != mode => {
-            return Err(OpenStoreError::Mode { dir: dir.to_owned(), found, wanted: mode });
-        }
-        known => known.map(|(number, _)| number),
-    };
+    check_mode(dir, mode, disk.as_ref())?;
+    let known = layout.current(disk.as_ref())?.map(|(number, _)| number);
     if known.is_none() {
         refuse_what_is_in_use(&layout, disk.as_ref())?;
     }

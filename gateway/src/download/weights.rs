@@ -52,8 +52,8 @@ impl Weights {
 }
 
 impl App {
-    /// Returns the weight of the caller's own tenant, whichever tree the caller reads. A weight is only a
-    /// preference, so a failed lookup yields the default instead of failing the read.
+    /// Returns the weight of the caller's own tenant, whichever tree the caller reads. A failed lookup
+    /// yields 0, because the tenant may have that weight for privacy.
     pub(crate) async fn read_weight(&self, caller: &Authenticated) -> u32 {
         let weights = &self.weights;
         if weights.by_name.is_empty() {
@@ -67,7 +67,7 @@ impl App {
         let lookup = Box::pin(self.deps.filer.whoami(Caller { token_hash, tree: None }));
         let (weight, lifetime) = match tokio::time::timeout(WEIGHT_LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(who)) => (weights.of_tenant(who.principal.tenant, &who.tenant_name), WEIGHT_CACHED),
-            Ok(Err(_)) | Err(_) => (weights.default, WEIGHT_LOOKUP_TIMEOUT),
+            Ok(Err(_)) | Err(_) => (0, WEIGHT_LOOKUP_TIMEOUT),
         };
         weights.remember(token_hash, weight, self.deps.clock.monotonic() + lifetime);
         weight

@@ -66,13 +66,13 @@ async fn downloads_carry_the_weight_of_the_readers_tenant() {
 }
 
 #[tokio::test]
-async fn an_unlisted_tenant_and_a_failed_lookup_get_the_default_weight() {
+async fn an_unlisted_tenant_gets_the_default_weight_and_a_failed_lookup_none() {
     let inner = Inner::default();
     assert_eq!(weighted(&inner, "globex", 2).read_weight(&caller()).await, 2);
     let app = weighted(&inner, "acme", 2);
     let mut headers = HeaderMap::new();
     headers.insert("authorization", "Bearer unknown".parse().unwrap());
-    assert_eq!(app.read_weight(&app.authenticate(&headers).await.unwrap()).await, 2);
+    assert_eq!(app.read_weight(&app.authenticate(&headers).await.unwrap()).await, 0);
 }
 
 #[tokio::test]

@@ -462,6 +462,9 @@ impl Live {
             known.sent.retain(|_, at| now.saturating_sub(*at) < HEARTBEAT_COMMAND_AGAIN);
             known.sent.insert((*volume, *epoch), now);
         }
+        if let Down::Fill { volume, epoch, move_options: Some(_), .. } = &down {
+            self.moves.order(*volume, *epoch, now);
+        }
         if let Down::Purge { volume, .. } = &down {
             known.sent.insert((*volume, moves::PURGE_EPOCH), now);
         }

@@ -20,6 +20,8 @@ pub struct MoveHistory {
     /// Why no move can start, if not all masters support them.
     pub version_problem: Option<String>,
     delays: HashMap<VolumeId, Delay>,
+    /// The epoch of each volume's latest copy, and when it was first ordered.
+    ordered: HashMap<VolumeId, (Epoch, Duration)>,
 }
 
 #[derive(Debug)]
@@ -43,12 +45,24 @@ impl MoveHistory {
     }
 
     fn delay(&mut self, volume: VolumeId, length: Duration, reason: String, now: Duration) {
+        self.ordered.remove(&volume);
         self.delays.retain(|_, delay| now < delay.until + MOVE_RETRY_MAX);
         self.delays.insert(volume, Delay { length, until: now + length, reason });
     }
 
     pub fn clear(&mut self, volume: VolumeId) {
         self.delays.remove(&volume);
+        self.ordered.remove(&volume);
+    }
+
+    pub(super) fn order(&mut self, volume: VolumeId, epoch: Epoch, now: Duration) {
+        let first = self.first_ordered(volume, epoch).unwrap_or(now);
+        self.ordered.insert(volume, (epoch, first));
+    }
+
+    /// When the copy of this epoch was first ordered.
+    pub fn first_ordered(&self, volume: VolumeId, epoch: Epoch) -> Option<Duration> {
+        self.ordered.get(&volume).filter(|(known, _)| *known == epoch).map(|(_, at)| *at)
     }
 
     /// Why the volume must not be copied yet.

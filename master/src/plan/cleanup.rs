@@ -39,6 +39,15 @@ pub(super) fn release_obstacle(view: &View<'_>, id: VolumeId, node: NodeId) -> O
     if !view.live.speaks(node, view.now) {
         return Some("the server does not respond; start it, or run `hay cluster forget-server`");
     }
+    let is_incomplete = |node| view.live.report(node, id, view.now).map(|report| report.incomplete);
+    let mut members = view.state.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
+    if is_incomplete(node) == Some(false)
+        && members.any(|m| m.part.is_copy() && is_incomplete(m.node) == Some(true))
+    {
+        return Some(
+            "a replica may lack needles that this old one has; see `hay volume repair` and `hay cluster adopt-volumes`",
+        );
+    }
     members_obstacle(view, id)
 }
 

@@ -254,18 +254,14 @@ fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeI
     plan.down.push((target, fill));
 }
 
-/// The reporting replicas from which `target` copies. A server with a bucket copies stubs if it can, because it
-/// would upload anything else again.
+/// The reporting replicas from which `target` copies, those of its own kind first. Stubs need no upload, and
+/// reading from a disk needs no requests to the bucket.
 pub(super) fn sources(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> Vec<Peer> {
     let replicas =
         volume.members.iter().filter(|member| member.part == Part::Replica).map(|member| member.node);
     let mut nodes: Vec<NodeId> =
         replicas.filter(|node| *node != target && view.live.report(*node, id, view.now).is_some()).collect();
     let has_stubs = |node: &NodeId| view.state.is_bucket_server(*node);
-    if has_stubs(&target) && nodes.iter().any(has_stubs) {
-        nodes.retain(has_stubs);
-    }
-    // Reading from a disk costs no requests to the bucket.
-    nodes.sort_by_key(has_stubs);
+    nodes.sort_by_key(|node| has_stubs(node) != has_stubs(&target));
     nodes.into_iter().map(|node| view.state.peer(node)).collect()
 }

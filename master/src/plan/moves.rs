@@ -12,6 +12,7 @@ use super::decide::{has_sealed, reports, sources};
 use super::growth::{shares, usable};
 use super::placement::places;
 use super::{Plan, View};
+use crate::limits::COPY_START_TIMEOUT;
 use crate::live::{Down, VolumeReport};
 use crate::state::{Command, Goal, Job, MoveStep, Part, Transfer, Volume};
 
@@ -111,7 +112,10 @@ pub(super) fn next(
     let has_releases = view.state.moves.releases.keys().any(|(other, node)| {
         *other == id && is_in(view, *node, &goal.tier) && view.live.alive(*node, view.now)
     });
-    if has_releases || goal.tier == BUCKET_LABEL && view.state.moves.purges.contains_key(&id) {
+    if goal.tier == BUCKET_LABEL && view.state.moves.purges.contains_key(&id) {
+        return Next::Blocked("its earlier objects have not been deleted yet".to_owned());
+    }
+    if has_releases {
         return Next::Wait("the data of an earlier move is being deleted");
     }
     match transfers(view, (id, volume), goal, &leaving) {
@@ -254,8 +258,8 @@ fn copying(
         return Some(MoveStep::Abort { epoch });
     }
     // The target reports the volume as sealed only after reading its copy back.
-    if report(target).is_some_and(|report| has_sealed(report, epoch)) {
-        return report(source).map(|_| MoveStep::Commit { epoch });
+    if let Some(copy) = report(target).filter(|report| has_sealed(report, epoch)) {
+        return (!copy.incomplete || report(source).is_some()).then_some(MoveStep::Commit { epoch });
     }
     // A replica is a source only once it has persisted the epoch.
     let mut replicas = volume.members.iter().filter(|member| member.part.is_copy());
@@ -295,7 +299,9 @@ fn failure(
 ) -> Option<String> {
     let report = |node: NodeId| view.live.report(node, id, view.now);
     let address = |node: NodeId| view.state.peer(node).address;
-    for member in volume.members.iter().filter(|member| member.part == Part::Replica) {
+    // A verified, complete copy no longer needs its sources, and may be all that is left of them.
+    let is_whole = report(target).is_some_and(|copy| has_sealed(copy, volume.epoch) && !copy.incomplete);
+    for member in volume.members.iter().filter(|member| member.part == Part::Replica && !is_whole) {
         let is_lost = !view.live.alive(member.node, view.now) || view.live.speaks(member.node, view.now);
         if report(member.node).map_or(is_lost, VolumeReport::is_unfit) {
             return Some(format!("the replica at {} is unavailable or damaged", address(member.node)));
@@ -314,7 +320,10 @@ fn failure(
     let held = report(target).map_or(0, |copy| copy.size_bytes);
     let is_full = spare_bytes(view, target) + held < bytes_in(view, id, volume, &goal.tier);
     let Some(copy) = report(target) else {
-        return is_full.then(|| format!("the target {} is full", address(target)));
+        let ordered = view.live.moves.first_ordered(id, volume.epoch);
+        let is_late = ordered.is_some_and(|at| view.now.saturating_sub(at) >= COPY_START_TIMEOUT);
+        let problem = if is_full { "is full" } else { "cannot create the file; see its log" };
+        return (is_full || is_late).then(|| format!("the target {} {problem}", address(target)));
     };
     let is_hopeless = is_full || tiering.bucket_problem.is_some();
     if copy.is_unfit() || copy.fill_failures >= if is_hopeless { 1 } else { FILL_FAILURES_MAX } {
@@ -325,7 +334,9 @@ fn failure(
             problem.map_or("the copy is damaged", String::as_str)
         ));
     }
-    let is_short =
-        has_sealed(copy, volume.epoch) && report(source).is_some_and(|old| copy.needles < old.needles);
+    // A listing skips unreadable records, and then marks the copy as incomplete.
+    let is_short = copy.incomplete
+        && has_sealed(copy, volume.epoch)
+        && report(source).is_some_and(|old| copy.needles < old.needles);
     is_short.then(|| format!("the copy at {} has fewer needles than its source", address(target)))
 }

@@ -13,6 +13,7 @@ use super::moves::{
     awaits_audit, bytes_in, data_bytes, is_in, misplaced, obstacle, receivers, spare_bytes, transfers,
 };
 use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER};
+use crate::live::VolumeReport;
 use crate::state::{Goal, State, Volume};
 
 /// How much of the map a plan examines.
@@ -135,8 +136,13 @@ impl<'a> Candidate<'a> {
         let tier = Tier::of_label(&volume.class.tier)?;
         let is_taken =
             view.state.moves.jobs.contains_key(&id) || view.live.moves.delayed(id, view.now).is_some();
+        let is_empty = |report: &VolumeReport| {
+            report.needles == 0
+                && report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.stored_bytes == 0)
+        };
         if is_taken
-            || reports(view, id, volume).all(|report| report.needles == 0)
+            || view.is_blank(id, volume)
+            || reports(view, id, volume).all(is_empty)
             || obstacle(view, id, volume).is_some()
             || awaits_audit(view, id, volume)
         {
@@ -246,6 +252,9 @@ impl<'a> Planner<'a> {
         }
         for tier in tiers {
             let tier = label(self.view.state, tier).to_owned();
+            if tier == BUCKET_LABEL && self.view.state.moves.purges.contains_key(&id) {
+                continue;
+            }
             let goal = Goal { tier, source: None, target: None, reason };
             let leaving = misplaced(self.view, volume, &goal);
             if let Some(targets) = self.targets(id, volume, &goal)

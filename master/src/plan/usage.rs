@@ -70,7 +70,7 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
                 .volumes
                 .all()
                 .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.stored_bytes)));
-            objects.extend(stored);
+            objects.extend(stored.filter(|(id, _)| view.state.volumes.contains_key(id)));
             continue;
         }
         usage.promoted_bytes += tiering.promoted_bytes;

@@ -5,6 +5,7 @@ mod cluster;
 mod configuration;
 mod faults;
 mod files;
+mod fixture;
 mod guide;
 #[cfg(feature = "interop")]
 mod interop;

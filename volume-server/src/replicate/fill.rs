@@ -155,8 +155,9 @@ impl Replication {
         let is_sure =
             begun == Begun::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
         let incomplete = lacks || best == Listed::Incomplete && !is_sure;
-        if let Some(cold) = self.tiers.cold.as_ref().filter(|_| begun == Begun::Filling) {
-            // The file may have been left from an earlier stay in the bucket, whose objects are gone.
+        let has_old_needles = self.store.version(volume).is_some_and(|(_, needles)| needles > work.copied);
+        if let Some(cold) = self.tiers.cold.as_ref().filter(|_| begun == Begun::Filling && has_old_needles) {
+            // They may be left from an earlier stay in the bucket, whose objects are gone.
             cold.audit(volume, false).await?;
         }
         self.blocking(move |own| own.store.finish_fill(volume, epoch, incomplete)).await?;

@@ -52,6 +52,19 @@ impl Cold {
         Some(usage)
     }
 
+    /// Why nothing may be moved to the bucket. Finding no object at all usually means a wrong URL, and uploading
+    /// more would split the data between two locations.
+    pub fn problem(&self) -> Option<String> {
+        self.bucket.problem().or_else(|| {
+            let audited = self.audited.lock();
+            let usages = self.initial.iter().filter_map(|volume| audited.get(volume)).map(|last| &last.usage);
+            let mut usages = usages.filter(|usage| usage.live_bytes > 0).peekable();
+            (usages.peek().is_some() && usages.all(|usage| usage.stored_bytes == 0)).then(|| {
+                "the bucket has no object of any cold volume; check storage.tiers.cold.url, or restore the objects and run `hay volume verify`".to_owned()
+            })
+        })
+    }
+
     /// Forgets a volume that has been released.
     pub fn forget(&self, volume: VolumeId) {
         self.audited.lock().remove(&volume);

@@ -63,6 +63,8 @@ pub(crate) struct Cold {
     pub(super) store: Arc<Store>,
     pub(super) clock: SharedClock,
     random: SharedRandom,
+    /// The volumes that had stubs at startup.
+    pub(super) initial: Vec<VolumeId>,
     pub(super) audited: Mutex<HashMap<VolumeId, Audited>>,
     /// The first bad object that a read of each volume has met. A full verification clears it.
     pub(super) read_problems: Mutex<HashMap<VolumeId, String>>,
@@ -77,7 +79,9 @@ impl Cold {
         clock: SharedClock,
         random: SharedRandom,
     ) -> Self {
-        if store.infos().iter().any(|info| info.needles > 0) {
+        let initial: Vec<_> =
+            store.infos().iter().filter(|info| info.needles > 0).map(|info| info.id).collect();
+        if !initial.is_empty() {
             bucket.expect_objects();
         }
         let budget = Arc::new(Semaphore::new(TIER_READS_BYTES_MAX));
@@ -86,6 +90,7 @@ impl Cold {
             store,
             clock,
             random,
+            initial,
             audited: Mutex::default(),
             read_problems: Mutex::default(),
             budget,

@@ -189,7 +189,7 @@ impl Tiers {
             promoted_capacity_bytes: self.maintained().map_or(0, |promoted| promoted.capacity_bytes),
             moved_bytes: self.moved_bytes.load(Ordering::Relaxed),
             bucket_requests: bucket.map_or(0, |bucket| bucket.requests()),
-            bucket_problem: bucket.and_then(|bucket| bucket.problem()),
+            bucket_problem: self.cold.as_ref().and_then(Cold::problem),
         }
     }
 

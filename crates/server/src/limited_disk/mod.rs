@@ -169,7 +169,10 @@ impl Disk for LimitedDisk {
     fn space(&self, path: &Path) -> io::Result<Space> {
         let real = self.inner.space(path)?;
         self.measure()?;
-        Ok(Space { free: self.budget.free_bytes().min(real.free), total: self.budget.limit_bytes })
+        // Space that the file system lacks reduces the capacity. It must not look like use.
+        let allowed = self.budget.free_bytes();
+        let free = allowed.min(real.free);
+        Ok(Space { free, total: self.budget.limit_bytes.saturating_sub(allowed - free) })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {

@@ -154,3 +154,11 @@ fn a_cache_yields_the_space_by_which_the_volumes_exceed_their_share() {
     volumes.remove_file(&old.with_file_name("small")).unwrap();
     assert_eq!((used(&volumes), used(&cache)), (0, cached));
 }
+
+#[test]
+fn a_limit_above_the_file_system_does_not_count_as_use() {
+    let dir = tempfile::tempdir().unwrap();
+    let space =
+        LimitedDisk::open(RealDisk::shared(), dir.path(), 1 << 60, None).unwrap().space(dir.path()).unwrap();
+    assert!(space.total < 1 << 60 && space.total - space.free < 16 * MIB, "{space:?}");
+}

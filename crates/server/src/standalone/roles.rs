@@ -9,7 +9,7 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
 use hay_common::tiers::{Tier, TieringPolicy};
-use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, PathIndexMode, TokenHash};
+use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, TokenHash};
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, ReadyCheck};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
 use hay_proto::rpc::credential::ClusterKey;
@@ -61,6 +61,13 @@ impl Roles {
         let me = NodeId::from_random(env.random.u128());
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
 
+        let engine = args.path_index_mode.in_files();
+        let mode = engine.map(|engine| engine.laid_out(args.path_index_layout)).transpose()?;
+        // Adding tiers cannot be undone, so a start that is bound to fail must end before it.
+        if let Some(mode) = mode {
+            hay_filer::store::check_mode(&directory.path().join("filer"), mode, disk)
+                .context("the filer did not start")?;
+        }
         let shared = volumes::shared(args, &env);
         let layout =
             Layout::prepare(&args.tiers.resolve(directory.path(), Tier::Hot)?, directory, &shared).await?;
@@ -69,16 +76,12 @@ impl Roles {
         let as_gateway = Peer { role: Role::Gateway, node: me };
         let peers = volumes::peers(&volumes, &guard, as_gateway);
 
-        let engine = args.path_index_mode.in_files();
         let dir = directory.role(disk, "filer")?;
         let reserve_bytes = reserve(disk, &dir, args.free_space_reserve)?;
         let filer_config = FilerConfig {
             address: IN_PROCESS.to_owned(),
             durability: args.durability.into(),
-            path_index_mode: match engine {
-                None => PathIndexMode::default(),
-                Some(engine) => engine.laid_out(args.path_index_layout)?,
-            },
+            path_index_mode: mode.unwrap_or_default(),
             cache_size_mb: args.cache_size_mb,
             free_space_reserve_bytes: reserve_bytes,
             snapshot_every_entries: args.snapshot_every,

@@ -76,10 +76,10 @@ pub struct TieringFlags {
     #[arg(long, value_name = "TIME", value_parser = parse_interval, env = "HAY_PROMOTE_WINDOW", help_heading = TIERING)]
     pub promote_window: Option<Duration>,
     /// Idle time after which a volume leaves the hot tier [default: 7d]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, env = "HAY_WARM_AFTER", help_heading = TIERING)]
+    #[arg(long, value_name = "TIME", value_parser = parse_idle_time, env = "HAY_WARM_AFTER", help_heading = TIERING)]
     pub warm_after: Option<Duration>,
     /// Idle time after which a volume goes to the cold tier [default: 30d]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, env = "HAY_COLD_AFTER", help_heading = TIERING)]
+    #[arg(long, value_name = "TIME", value_parser = parse_idle_time, env = "HAY_COLD_AFTER", help_heading = TIERING)]
     pub cold_after: Option<Duration>,
     /// A volume with fewer reads per GiB per day counts as idle [default: 1]
     #[arg(long, value_name = "READS", env = "HAY_DEMOTE_BELOW", help_heading = TIERING)]
@@ -236,4 +236,10 @@ fn parse_tenant_weight(text: &str) -> Result<(String, u32), String> {
         }
         _ => Err("write TENANT=WEIGHT, with the tenant's id if its name contains a comma".to_owned()),
     }
+}
+
+/// A bare number would mean seconds, and one meant as days would demote everything.
+fn parse_idle_time(text: &str) -> anyhow::Result<Duration> {
+    ensure!(text.trim().parse::<u64>().is_err(), "the time needs a unit, such as {}d", text.trim());
+    Ok(parse_duration(text)?)
 }

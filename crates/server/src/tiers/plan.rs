@@ -108,8 +108,8 @@ pub(super) enum Refusal {
     )]
     NoBucket(PathBuf),
     #[error(
-        "the tier directory {} is missing; mount its disk. If the disk is lost, create that empty directory to \
-         start with a new one",
+        "the tier directory {} is missing; mount its disk. If the disk is lost, or you have moved the files to the \
+         configured directory, create that empty directory",
         .0.display()
     )]
     Missing(PathBuf),

@@ -193,9 +193,32 @@ fn a_copy_is_committed_only_when_it_is_verified_and_complete() {
     assert!(proposes(&world, MoveStep::Commit { epoch }));
     world.change(WARM, volume, |report| report.filling = true);
     assert!(!proposes(&world, MoveStep::Commit { epoch }));
-    world.change(WARM, volume, |report| (report.filling, report.needles) = (false, 0));
+    world.change(WARM, volume, |report| {
+        (report.filling, report.incomplete, report.needles) = (false, true, 0)
+    });
     assert!(proposes(&world, MoveStep::Abort { epoch }));
     assert_eq!(world.state.volumes[&volume].members[1].part, Part::Filling);
+}
+
+#[test]
+fn a_verified_copy_is_committed_even_if_its_source_has_died() {
+    let (mut world, volume) = World::copying();
+    world.now += HEARTBEAT_TIMEOUT;
+    world.obey(WARM);
+    world.step();
+    assert_eq!(world.servers_of(volume), [WARM]);
+}
+
+#[test]
+fn a_copy_that_never_starts_is_abandoned() {
+    let (mut world, volume) = World::copying();
+    world.now += crate::limits::COPY_START_TIMEOUT;
+    [HOT, WARM].into_iter().for_each(|n| world.report(n));
+    let aborted = decide(&world.view()).aborted;
+    assert!(
+        matches!(&aborted[..], [(id, why)] if *id == volume && why.contains("cannot create")),
+        "{aborted:?}"
+    );
 }
 
 #[test]

@@ -38,6 +38,10 @@ async fn tiers_are_added_by_configuration_and_missing_directories_are_refused() 
     assert!(store.server.stop().success());
 
     let config = store.home.configure(&store.home.archive(), Some(MANUAL));
+    // A start that fails for another reason leaves the store without tiers.
+    try_start(&store.home, &[&config, "--path-index-mode=leveldb"]).fails_naming(&["rocksdb"]);
+    try_start(&store.home, &[&config, "--warm-after=7"]).fails_naming(&["7d"]);
+    assert!(!store.home.path("data/tiers.toml").exists());
     store.server.add_args(&[&config]);
     store.server.restart();
     let admin = store.admin();
@@ -101,4 +105,11 @@ async fn tiers_report_a_wrong_bucket_or_endpoint_and_move_nothing_to_it() {
     store.server.restart();
     store.admin().wait_tier("file", "cold");
     store.admin().assert_intact(&files, "with the corrected settings").await;
+
+    store.admin().wait_no_jobs();
+    store.home.configure(&gcs("archive", &mock.endpoint()).replace("/hay", "/other"), TIERING);
+    store.server.restart();
+    store.admin().until_reply("the status names the URL", "tiers", |status| {
+        status["problems"].to_string().contains("cold.url")
+    });
 }

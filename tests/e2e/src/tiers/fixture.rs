@@ -1,0 +1,64 @@
+//! A store with cold volumes, written by the first release with tiers, opens whole.
+
+use std::process::Command;
+
+use super::files::File;
+use super::store::{Home, MANUAL, Store};
+
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures/tiers-1.tar.gz");
+
+/// One file for each kind of needle: small, large and compressed.
+fn contents() -> [(&'static str, Vec<u8>); 3] {
+    let counted = |length: u32| (0..length).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    [("small", counted(20_000)), ("large", counted(140_000)), ("text", b"a line of text\n".repeat(10_000))]
+}
+
+fn start(home: Home) -> Store {
+    let text = format!("storage: {{tiers: {{cold: {{{}}}}}}}\ntiering: {{{MANUAL}}}\n", home.archive());
+    std::fs::write(home.path("tiers.yaml"), text).unwrap();
+    let config = format!("--config={}", home.path_text("tiers.yaml"));
+    let store = Store::start(home, &[&config], Vec::new());
+    store.admin().until_reply("the cold tier is up", "tiers", |status| status["tiers"][1]["servers"] == 1);
+    store
+}
+
+fn tar(home: &Home, args: &[&str]) {
+    assert!(Command::new("tar").args(["-C", &home.path_text("")]).args(args).status().unwrap().success());
+}
+
+/// Reads the files from the bucket, moves them up, and checks that their objects are then deleted.
+async fn check(archive: &str) {
+    let home = Home::new();
+    tar(&home, &["-xzf", archive]);
+    let store = start(home);
+    let (admin, mut files) = (store.admin(), Vec::new());
+    for (path, bytes) in contents() {
+        let etag = admin.api().head(path).await.ok().etag();
+        files.push(File { path: path.to_owned(), bytes: bytes.into(), etag });
+    }
+    admin.assert_tier(&files, "cold");
+    admin.assert_intact(&files, "in the bucket").await;
+    admin.move_files(&files, "hot");
+    admin.assert_intact(&files, "after moving up").await;
+    assert_eq!(store.home.archive_bytes(), 0);
+}
+
+#[tokio::test]
+async fn tiers_fixture_opens_whole() {
+    check(FIXTURE).await;
+}
+
+/// With `HAY_FIXTURE=FILE`, keeps the store as a new fixture.
+#[tokio::test]
+async fn tiers_of_a_copied_store_open_whole() {
+    let mut store = start(Home::new());
+    let mut files = Vec::new();
+    for (path, bytes) in contents() {
+        files.push(File::put(&store.server.api(), path, bytes).await);
+    }
+    store.admin().move_files(&files, "cold");
+    assert!(store.server.stop().success());
+    let archive = std::env::var("HAY_FIXTURE").unwrap_or_else(|_| store.home.path_text("copy.tar.gz"));
+    tar(&store.home, &["-czf", &archive, "--owner=0", "--group=0", "data", "archive"]);
+    check(&archive).await;
+}
