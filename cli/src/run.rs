@@ -113,7 +113,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
             hay_bench::run_auth(&args, out, &SystemClock::shared(), &random()?)
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Tiers(args)), .. }) => {
-            hay_bench::tiers::run_standalone(&args, out, &SystemClock::shared())
+            hay_bench::tiers::run(&args, out, &SystemClock::shared())
         }
         Command::Bench(BenchArgs { part: Some(BenchPart::Sharing(args)), .. }) => {
             hay_bench::run_sharing(&args, &context(&global, out)?)

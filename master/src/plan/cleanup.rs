@@ -53,7 +53,7 @@ pub(super) fn release_obstacle(view: &View<'_>, id: VolumeId, node: NodeId) -> O
 
 /// Old data may be all that is left of a volume whose members are not all healthy.
 fn members_obstacle(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
-    let Some(volume) = view.state.volumes.get(&id) else { return None };
+    let volume = view.state.volumes.get(&id)?;
     let is_healthy = |node: NodeId| {
         view.live.report(node, id, view.now).is_some_and(|report| {
             let has_objects = report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.problem.is_none());

@@ -3,6 +3,7 @@
 
 mod audit;
 mod cold;
+mod eviction;
 mod heat;
 mod promoted;
 mod sketch;

@@ -1,9 +1,10 @@
 //! The cache of promoted copies, which one process's warm and cold servers share.
 //!
-//! Its segments are the volumes of an unsynced store of their own. The oldest is evicted first, and its most-read
+//! Its segments are the volumes of an unsynced store of their own. The least-read one is evicted first, and its most-read
 //! needles are appended again. See docs/design/tiers.md.
 
 use std::cmp::Reverse;
+use std::collections::hash_map::{Entry, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Weak};
@@ -22,7 +23,7 @@ use hay_needle::record_len;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
 use super::sketch::{READ, Sketch};
-use super::{NeedleId, Tiers};
+use super::{NeedleId, Tiers, eviction};
 use crate::limits::{
     PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_HELD_BYTES_MAX, PROMOTIONS_WAITING_MAX,
     SKETCH_COUNTERS_MAX, TIER_READS_BYTES_MAX,
@@ -35,6 +36,8 @@ use crate::store::{
 const EPOCH: Epoch = Epoch(1);
 /// Needles appended together, unless they reach a MiB first.
 const BATCH_NEEDLES: usize = 64;
+/// Needles in the sample of a segment.
+const SEGMENT_SAMPLE: usize = 64;
 
 /// A needle that waits to be promoted.
 struct Promotion {
@@ -52,6 +55,8 @@ pub struct Promoted {
     sketch: Arc<Sketch>,
     /// The highest count that the last eviction dropped for lack of space. A new needle must exceed it.
     threshold: AtomicU16,
+    /// Some needles of each full segment, by which its use is estimated.
+    samples: Mutex<HashMap<VolumeId, Vec<Name>>>,
     /// Oldest first.
     segments: ArcSwap<Vec<VolumeId>>,
     queue: mpsc::Sender<Promotion>,
@@ -96,6 +101,7 @@ impl Promoted {
             capacity_bytes,
             sketch: Arc::new(Sketch::new(counters)),
             threshold: AtomicU16::new(0),
+            samples: Mutex::default(),
             queue,
             waiting: Mutex::new(waiting),
             budget: Arc::new(Semaphore::new(TIER_READS_BYTES_MAX)),
@@ -257,34 +263,55 @@ impl Promoted {
             if !is_full && age < PROMOTED_SEGMENT_AGE_MAX {
                 break;
             }
-            written += self.evict(oldest).await?;
+            let (segment, dropped) = if is_full { self.least_read(&infos).await? } else { (oldest, 0) };
+            let kept = self.append_most_read(segment, dropped).await;
+            self.drop_segment(segment.id).await;
+            written += kept?;
         }
         Ok(written)
     }
 
-    async fn evict(&self, segment: &VolumeInfo) -> Result<u64, String> {
-        let id = segment.id;
-        let kept = self.append_most_read(segment).await;
-        self.drop_segment(id).await;
-        kept
+    /// Chooses the segment to evict and the highest count to drop, which becomes the threshold.
+    async fn least_read<'a>(&self, infos: &'a [VolumeInfo]) -> Result<(&'a VolumeInfo, u16), String> {
+        let mut samples = self.samples.lock().await;
+        samples.retain(|id, _| infos.iter().any(|info| info.id == *id));
+        let mut counts = Vec::new();
+        // The newest segment is still being filled.
+        for info in infos.iter().take((infos.len() - 1).max(1)) {
+            if let Entry::Vacant(entry) = samples.entry(info.id) {
+                // A segment that cannot be listed has an empty sample, and is evicted first.
+                let names = self.seal_and_list(info.id).await.unwrap_or_default();
+                entry.insert(names.iter().step_by(names.len() / SEGMENT_SAMPLE + 1).copied().collect());
+            }
+            let sample = samples.get(&info.id).into_iter().flatten();
+            counts.push(sample.map(|name| self.sketch.count((name.0, name.1))).collect());
+        }
+        let (at, threshold) = eviction::choose(&counts);
+        self.threshold.store(threshold, Ordering::Relaxed);
+        Ok((infos.get(at).ok_or("the cache has no segment")?, threshold))
     }
 
-    /// Appends a segment's most-read needles to a newer one, up to three quarters of its size.
-    async fn append_most_read(&self, segment: &VolumeInfo) -> Result<u64, String> {
-        let id = segment.id;
+    async fn seal_and_list(&self, id: VolumeId) -> Result<Vec<Name>, String> {
         self.blocking(move |store| store.seal(id, EPOCH)).await?;
-        let (mut names, mut from) = (Vec::<(u16, Name)>::new(), Some(0));
+        let (mut names, mut from) = (Vec::new(), Some(0));
         while let Some(at) = from {
             let page = self.blocking(move |store| Ok(store.names(id, at, LIST_NEEDLES_PAGE_MAX))).await?;
             let page = page.map_err(|error| error.to_string())?;
-            names.extend(page.names.into_iter().map(|name| (self.sketch.count((name.0, name.1)), name)));
+            names.extend(page.names);
             from = page.next;
         }
+        Ok(names)
+    }
+
+    /// Appends a segment's needles with a count above `dropped` to a newer one, up to three quarters of its size.
+    async fn append_most_read(&self, segment: &VolumeInfo, dropped: u16) -> Result<u64, String> {
+        let id = segment.id;
+        let names = self.seal_and_list(id).await?.into_iter();
+        let mut names: Vec<_> = names.map(|name| (self.sketch.count((name.0, name.1)), name)).collect();
         names.sort_by_key(|(count, _)| Reverse(*count));
-        let (mut kept, mut batch, mut threshold) = (0, Vec::new(), 0);
+        let (mut kept, mut batch) = (0, Vec::new());
         for (count, (key, cookie, length)) in names {
-            if count < READ || kept + record_len(length) > segment.size_bytes / 4 * 3 {
-                threshold = count;
+            if count < READ || count <= dropped || kept + record_len(length) > segment.size_bytes / 4 * 3 {
                 break;
             }
             kept += record_len(length);
@@ -299,7 +326,6 @@ impl Promoted {
                 self.append(std::mem::take(&mut batch)).await?;
             }
         }
-        self.threshold.store(threshold, Ordering::Relaxed);
         self.append(batch).await.map(|()| kept)
     }
 
@@ -368,4 +394,64 @@ fn new_needle((key, cookie): (NeedleKey, Cookie), needle: Needle) -> Option<NewN
 
 fn batch_bytes(batch: &[NewNeedle]) -> u64 {
     batch.iter().map(|needle| record_len(needle.length)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::clock::ManualClock;
+    use hay_common::random::SeededRandom;
+    use hay_common::tiers::{Heat, TieringPolicy};
+    use hay_simulated_disk::{Choices, SimulatedDisk};
+
+    use super::*;
+
+    const CAPACITY_BYTES: u64 = 8 << 20;
+
+    fn id(n: u32) -> NeedleId {
+        NeedleId { volume: VolumeId(1), key: NeedleKey(u128::from(n) << 32), cookie: Cookie(n) }
+    }
+
+    /// Reads each needle `reads` times, and then promotes those that are due.
+    async fn read(cache: &Promoted, needles: std::ops::Range<u32>, reads: u64) {
+        for n in needles {
+            let needle = Needle { codec: 0, length: 16_000, data: vec![n as u8; 16_000].into() };
+            let settings = TieringPolicy::default().heat_settings();
+            cache.count_miss(id(n), reads * Heat::READ, needle.length, &settings, || {
+                (Weak::new(), Some(&needle))
+            });
+            let queued = cache.waiting.lock().await.try_recv().into_iter().collect();
+            cache.promote(queued).await.unwrap();
+            assert!(cache.used_bytes() <= CAPACITY_BYTES);
+        }
+    }
+
+    async fn cached(cache: &Promoted, needles: std::ops::Range<u32>) -> usize {
+        let mut count = 0;
+        for n in needles {
+            let found = cache.read(id(n), Span::ALL).await;
+            assert!(found.as_ref().is_none_or(|found| found.data == vec![n as u8; 16_000]));
+            count += usize::from(found.is_some());
+        }
+        count
+    }
+
+    #[tokio::test]
+    async fn a_full_cache_keeps_popular_needles_and_admits_newly_popular_ones() {
+        let (disk, cluster) = (SimulatedDisk::new(Choices::first()).start(), ClusterId::from_random(1));
+        let cache = Promoted::open(
+            "/d".into(),
+            CAPACITY_BYTES,
+            cluster,
+            disk,
+            ManualClock::at(1),
+            SeededRandom::shared(1),
+        )
+        .unwrap();
+        read(&cache, 0..100, 50).await;
+        read(&cache, 100..200, 1).await;
+        assert_eq!(cached(&cache, 100..200).await, 0);
+        read(&cache, 1_000..2_000, 2).await;
+        read(&cache, 3_000..3_150, 5).await;
+        assert_eq!((cached(&cache, 0..100).await, cached(&cache, 3_000..3_150).await), (100, 150));
+    }
 }

@@ -12,7 +12,7 @@ mod report;
 mod server;
 mod trace;
 
-use hay_command::{Context, Exit, Output, Stop};
+use hay_command::{Exit, Output, Stop};
 use hay_common::clock::{Clock, SharedClock};
 use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
 use hay_common::units::show_bytes;
@@ -32,13 +32,8 @@ const HOT_PERCENT: u32 = 20;
 /// Disk space budgeted per file for its metadata, log entries and record header.
 const OVERHEAD_BYTES_PER_FILE: u64 = 2_000;
 
-/// Runs the benchmark and prints the report. The context's server is not contacted.
-pub fn run(args: &TiersArgs, context: &Context) -> Result<Exit, Stop> {
-    run_standalone(args, context.out, &context.clock)
-}
-
-/// Like [`run`], for a caller that has no credentials.
-pub fn run_standalone(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {
+/// Runs the benchmark on a server of its own, and prints the report.
+pub fn run(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| Stop::local(format!("cannot start threads: {error}")))?;
     let interrupt = Interrupt::listen(&runtime).including_sigterm(&runtime);

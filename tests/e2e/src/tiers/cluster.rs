@@ -20,7 +20,7 @@ pub async fn start(
     variables: &[(String, String)],
     flags: &[(&str, &str)],
 ) -> (Cluster, Admin) {
-    let shape = Shape { volume_servers: 2, replicas: 2, filers: 1, gateways: 1, ..Shape::FILERS };
+    let shape = Shape { masters: 3, volume_servers: 2, replicas: 2, filers: 1, gateways: 1, ..Shape::FILERS };
     let mut cluster = Cluster::start_with(shape, |process| {
         if let Some(n) = SERVERS.iter().position(|name| *name == process.name) {
             process.give(&[&homes[n].configure(cold, None)]);
@@ -47,6 +47,22 @@ fn healthy_members(volume: &Value) -> BTreeSet<String> {
     list(&volume["members"]).iter().filter(is_healthy).map(|member| member["node"].to_string()).collect()
 }
 
+/// A master that does not answer may be of a release that would stop at the first move in its log.
+async fn assert_first_move_needs_all_masters(cluster: &mut Cluster, admin: &Admin, volume: u64) {
+    let id = volume.to_string();
+    let preview = || admin.try_run(WITHIN, &["volume", "move", &id, "--to", "cold", "--dry-run"]);
+    cluster.process("master-3").kill();
+    admin.until("the move is refused", || {
+        let error = preview().stderr;
+        if error.contains("all masters") { Ok(()) } else { Err(error) }
+    });
+    cluster.start_one("master-3");
+    admin.until("the move is allowed", || {
+        let ran = preview();
+        if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tiers_of_a_cluster_share_one_cold_copy_that_either_server_can_read() {
     let _turn = cluster_turn().await;
@@ -61,6 +77,7 @@ async fn tiers_of_a_cluster_share_one_cold_copy_that_either_server_can_read() {
             admin.compare_bucket(shared.archive_bytes(), SMALL_BYTES)
         });
     };
+    assert_first_move_needs_all_masters(&mut cluster, &admin, volume).await;
     admin.move_files(&files, "cold");
     wait_bucket_matches();
     let members = healthy_members(&admin.volume(volume));

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use sha2::{Digest, Sha256};
+
 use super::files::File;
 use super::store::{Home, MANUAL, Store};
 
@@ -9,8 +11,8 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures/tiers-1.
 
 /// One file for each kind of needle: small, large and compressed.
 fn contents() -> [(&'static str, Vec<u8>); 3] {
-    let counted = |length: u32| (0..length).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-    [("small", counted(20_000)), ("large", counted(140_000)), ("text", b"a line of text\n".repeat(10_000))]
+    let hashes = |count: u32| (0..count).flat_map(|n| Sha256::digest(n.to_le_bytes())).collect();
+    [("small", hashes(500)), ("large", hashes(4_200)), ("text", b"a line of text\n".repeat(10_000))]
 }
 
 fn start(home: Home) -> Store {
@@ -59,6 +61,6 @@ async fn tiers_of_a_copied_store_open_whole() {
     store.admin().move_files(&files, "cold");
     assert!(store.server.stop().success());
     let archive = std::env::var("HAY_FIXTURE").unwrap_or_else(|_| store.home.path_text("copy.tar.gz"));
-    tar(&store.home, &["-czf", &archive, "--owner=0", "--group=0", "data", "archive"]);
+    tar(&store.home, &["-czf", &archive, "--owner=0", "--group=0", "--exclude=LOG", "data", "archive"]);
     check(&archive).await;
 }
