@@ -25,6 +25,7 @@ pub mod model;
 pub mod process;
 pub mod random;
 pub mod retry;
+pub mod space;
 pub mod staged;
 pub mod telemetry;
 pub mod text;

@@ -1,0 +1,38 @@
+//! Rules for nearly full disks, on which masters, volume servers and filers must agree.
+
+use crate::limits::MIB;
+
+/// On a nearly full disk, a volume is compacted once this percentage of it is garbage.
+const GARBAGE_PERCENT_MIN: u64 = 1;
+/// Less garbage than this never justifies rewriting a volume early.
+const GARBAGE_BYTES_MIN: u64 = MIB as u64;
+/// On a nearly full disk, garbage matters once it exceeds this fraction (1/n) of the space left to writers.
+const GARBAGE_SPARE_PART: u64 = 8;
+/// On a full disk, compaction leaves this fraction (1/n) of the reserve to logs, databases and deletes.
+const RESERVE_KEPT_PART: u64 = 4;
+
+/// Whether a disk is so full that its `garbage_bytes` should be reclaimed now, below the usual threshold.
+/// `spare_bytes` is its free space above the reserve. With less than `room_bytes`, it is nearly full.
+pub fn is_garbage_urgent(garbage_bytes: u64, spare_bytes: u64, room_bytes: u64) -> bool {
+    garbage_bytes > if spare_bytes < room_bytes { spare_bytes / GARBAGE_SPARE_PART } else { spare_bytes }
+}
+
+/// Whether a volume has enough garbage to be rewritten when that is urgent.
+pub fn is_worth_reclaiming(garbage_bytes: u64, size_bytes: u64) -> bool {
+    garbage_bytes >= GARBAGE_BYTES_MIN
+        && garbage_bytes.saturating_mul(100) >= size_bytes.saturating_mul(GARBAGE_PERCENT_MIN)
+}
+
+/// The bytes that a compaction leaves free if it has to use the reserve.
+pub fn compaction_floor(free_bytes: u64, reserve_bytes: u64) -> u64 {
+    reserve_bytes.min(free_bytes) / RESERVE_KEPT_PART
+}
+
+/// The message of a `storage_full` error. It uses MiB, because in GiB both sizes would usually look equal.
+pub fn describe_full(owner: &str, free_bytes: u64, reserve_bytes: u64) -> String {
+    let (free, reserve) = (free_bytes / MIB as u64, reserve_bytes / MIB as u64);
+    format!(
+        "the disk of {owner} is full: {free} MiB are free, and {reserve} MiB are reserved \
+         (--free-space-reserve); delete files, add space or lower the reserve"
+    )
+}
