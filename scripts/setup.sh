@@ -26,6 +26,9 @@ if [ "$mode" = tests ]; then
     need mount command -v mount
     need postgresql ls /usr/lib/postgresql/*/bin/initdb
     need python3-venv python3 -c 'import venv, ensurepip'
+    # Tests extract archives with these readers.
+    need unzip command -v unzip
+    need libarchive-tools command -v bsdtar
     need chromium command -v chromium
     need chromium-driver command -v chromedriver
     # Tests of old data run servers with a shifted clock.
