@@ -9,7 +9,7 @@ use super::store::{Home, MANUAL, Store};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures/tiers-1.tar.gz");
 
-/// One file for each kind of needle: small, large and compressed.
+/// A needle of one block, one of several, and a compressed one.
 fn contents() -> [(&'static str, Vec<u8>); 3] {
     let hashes = |count: u32| (0..count).flat_map(|n| Sha256::digest(n.to_le_bytes())).collect();
     [("small", hashes(500)), ("large", hashes(4_200)), ("text", b"a line of text\n".repeat(10_000))]
