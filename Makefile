@@ -7,10 +7,10 @@ ONCE ?=
 PREFIX ?= /usr/local
 DESTDIR ?=
 CARGO = cargo --locked
-MINIO = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio'
+INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build install package check test test-interop soak setup setup-tests setup-minio lint lint-scripts fmt deny
+.PHONY: help run cluster build install package check test test-interop soak setup setup-tests setup-interop lint lint-scripts fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -39,12 +39,12 @@ check: setup-tests ## Test and lint one crate with few seeds: make check P=filer
 test: lint-scripts ## Lint and test everything, as CI does
 	@bash scripts/test.sh
 
-test-interop: setup setup-minio ## Test against a real MinIO, as CI does after make test
-	@$(MINIO) bash scripts/test.sh interop
+test-interop: setup setup-interop ## Test against a real MinIO and Vault, as CI does after make test
+	@$(INTEROP) bash scripts/test.sh interop
 
-soak: setup-tests setup-minio build ## Run the tests at full size, and print their timing statistics
-	HAY_SOAK=1 $(MINIO) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
-	HAY_SOAK=1 $(MINIO) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
+soak: setup-tests setup-interop build ## Run the tests at full size, and print their timing statistics
+	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
+	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 
 setup: ## Install system packages and build RocksDB's static library
@@ -53,8 +53,8 @@ setup: ## Install system packages and build RocksDB's static library
 setup-tests:
 	@sh scripts/setup.sh tests
 
-setup-minio:
-	@sh scripts/setup-minio.sh
+setup-interop:
+	@sh scripts/setup-interop.sh
 
 lint: lint-scripts ## Run rustfmt, clippy, shellcheck and ruff
 	@sh scripts/dependency-cache.sh restore ci

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Builds, tests and lints the workspace. Called by `make test`.
-# `test.sh interop` runs only the tests that need MinIO, with the same build. Called by `make test-interop`.
+# `test.sh interop`, called by `make test-interop`, runs only the tests that need MinIO or Vault.
 #
 # The end-to-end tests spend much of their time waiting for processes. They therefore start as soon as `hay` is
 # built, and the remaining builds use the idle CPU time at a low priority.

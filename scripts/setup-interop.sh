@@ -1,0 +1,28 @@
+#!/bin/sh
+# Installs the servers that the interoperability tests start, from conda-forge into the build cache. This does
+# nothing if they are present.
+set -eu
+cd "$(dirname "$0")/.."
+cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
+mkdir -p "$cache" .cache
+
+# provide NAME PACKAGE VERSION: installs the package, and links its prefix as .cache/NAME.
+provide() {
+    prefix=$cache/$1-$3
+    exec 9>"$prefix.lock"
+    flock 9
+    # micromamba writes this record last, so an interrupted installation is repeated.
+    if ! ls "$prefix/conda-meta/$2"-*.json >/dev/null 2>&1; then
+        if ! command -v micromamba >/dev/null 2>&1; then
+            echo "micromamba is missing: install it and run this again. It is needed to install $2." >&2
+            exit 1
+        fi
+        echo "Installing $2 $3 into $prefix"
+        rm -rf "$prefix"
+        micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$2=$3"
+    fi
+    ln -sfn "$prefix" ".cache/$1"
+}
+
+provide minio minio-server 2025.01.20.14.49.07
+provide vault vault 1.21.4
