@@ -109,6 +109,12 @@ pub const POSTGRES_WRITES_MAX: usize = 8;
 pub const POSTGRES_COMMANDS_MAX: usize = 16;
 /// Conflicts after which a transaction is no longer retried.
 pub const POSTGRES_CONFLICTS_MAX: u32 = 12;
+/// Files that one transaction of a shared-content index job updates.
+pub const SHARED_INDEX_PAGE_FILES: usize = 256;
+/// Interval at which the lease holder looks for jobs of the shared-content index.
+pub const SHARED_INDEX_POLL: Duration = Duration::from_secs(1);
+/// Time that an upgrade of the shared-content index waits for a table lock, while commands queue behind it.
+pub const SHARED_INDEX_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Rows fetched per query during a large scan.
 pub const POSTGRES_PAGE_ROWS_MAX: usize = 1_024;
 /// Timeout for establishing a connection.

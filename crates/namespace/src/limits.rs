@@ -74,6 +74,10 @@ pub const TENANTS_REPORTED_MAX: usize = 1_000;
 pub const SHARES_PER_TENANT_MAX: usize = 10_000;
 /// Total bytes of one tenant's share rows. Creating a share scans them all, while other commands wait.
 pub const SHARES_BYTES_MAX: usize = 4 * MIB;
+/// Shares that the row of one imported content names. With more it names none.
+pub const IMPORT_SOURCES_MAX: usize = 16;
+/// Entries and chunks that one listing of imported contents scans for rows that name no shares.
+pub const IMPORTER_SCAN_ROWS_MAX: usize = 100_000;
 /// Tenants that one share names.
 pub const SHARE_TENANTS_MAX: usize = 64;
 /// Members and invitees of one shared namespace. One command removes the namespace from all their trees.
