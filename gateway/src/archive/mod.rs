@@ -1,5 +1,6 @@
 //! Streaming tar and zip writers. They produce the framing around file data and do no I/O.
 
+mod names;
 mod tar;
 mod zip;
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+pub(crate) use names::entry_name;
 use zip::Zip;
 
 /// The archive format.
@@ -46,7 +48,7 @@ impl ArchiveFormat {
 /// An archive entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Member<'a> {
-    /// Path within the archive. A directory's path ends in a slash.
+    /// Path within the archive, from [`entry_name`]. A directory's path ends in a slash.
     pub(crate) name: &'a str,
     /// File size in bytes.
     pub(crate) size: u64,
@@ -63,8 +65,8 @@ impl Member<'_> {
     }
 }
 
-/// An archive being written. For each entry, send its `head`, then its data, then its `tail`. The data must
-/// also be passed to [`Archive::see`].
+/// An archive being written. For each entry, send its `head`, then what `data` returns for each piece of its
+/// data, then its `tail`.
 pub(crate) enum Archive {
     /// Holds the size of the current file.
     Tar(u64),
@@ -90,10 +92,11 @@ impl Archive {
         }
     }
 
-    /// Adds the next bytes of the current file to its checksum.
-    pub(crate) fn see(&mut self, bytes: &[u8]) {
-        if let Self::Zip(zip) = self {
-            zip.see(bytes);
+    /// Returns the next bytes of the current file with their framing. The bytes are not copied.
+    pub(crate) fn data(&mut self, bytes: Bytes) -> Vec<Bytes> {
+        match self {
+            Self::Tar(_) => vec![bytes],
+            Self::Zip(zip) => zip.data(bytes),
         }
     }
 

@@ -31,11 +31,14 @@ fn write(format: ArchiveFormat, to: &Path, members: &[(&str, Content<'_>)]) {
         match content {
             Text(bytes) => {
                 // Feed the data in pieces, as a stream would.
-                bytes.chunks(3).for_each(|piece| archive.see(piece));
-                file.write_all(bytes).unwrap();
+                for piece in bytes.chunks(bytes.len() / 3 + 1) {
+                    file.write_all(&archive.data(Bytes::copy_from_slice(piece)).concat()).unwrap();
+                }
             }
             Zeros(size) => {
-                file.seek(SeekFrom::Current(*size as i64)).unwrap();
+                // The hole also covers a zip file's block headers after the first.
+                let headers = if format == ArchiveFormat::Zip { 5 * ((size - 1) / 65_535) } else { 0 };
+                file.seek(SeekFrom::Current((size + headers) as i64)).unwrap();
             }
         }
         if !name.ends_with('/') {
@@ -85,6 +88,9 @@ fn names_sizes_times_and_texts_are_read_back() {
         (long.as_str(), Text(b"long")),
         (exact.as_str(), Text(b"exact")),
         // These sizes exceed the original header fields of zip and tar.
+        // With block headers, these two take one byte less than zip's limit, and exactly the limit.
+        ("below", Zeros(4_294_639_629)),
+        ("at", Zeros(4_294_639_630)),
         ("5 GiB", Zeros(5 << 30)),
         ("9 GiB", Zeros(9 << 30)),
         ("the last", Text(b"behind them")),
@@ -101,6 +107,35 @@ fn names_sizes_times_and_texts_are_read_back() {
         });
         assert_eq!(read(format, &path), json!(expected), "{format:?}");
     }
+}
+
+/// Reads as Java's `ZipInputStream` does: front to back, finding the end of an entry only by inflating it.
+#[test]
+fn a_zip_file_can_be_read_without_its_index() {
+    let script = "
+import sys, struct, zlib
+rest = open(sys.argv[1], 'rb').read()
+while rest.startswith(b'PK\\3\\4'):
+    flags, method, name, extra = struct.unpack('<6xHH16xHH', rest[:30])
+    rest, data = rest[30 + name + extra:], b''
+    if flags & 8:
+        assert method == 8, 'only deflated entries may have a data descriptor'
+        stream = zlib.decompressobj(-15)
+        data = stream.decompress(rest)
+        sizes = len(rest) - len(stream.unused_data), len(data)
+        assert stream.unused_data[:16] == struct.pack('<4s3I', b'PK\\7\\10', zlib.crc32(data), *sizes)
+        rest = stream.unused_data[16:]
+    print(len(data), zlib.crc32(data))
+assert rest.startswith(b'PK\\1\\2')";
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("zip");
+    let bytes: Vec<u8> = (0..200_000_u32).map(|n| (n % 251) as u8).collect();
+    let files = [0, 1, 65_534, 65_535, 65_536, 131_070, 200_000].map(|size| &bytes[..size]);
+    write(ArchiveFormat::Zip, &path, &files.map(|file| ("file", Text(file))));
+    let ran = Command::new("python3").args(["-c", script]).arg(&path).output().unwrap();
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    let expected = files.map(|file| format!("{} {}\n", file.len(), crc32fast::hash(file)));
+    assert_eq!(String::from_utf8_lossy(&ran.stdout), expected.concat());
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! Streaming zip writer without compression. The output cannot seek, so sizes and checksums follow each
 //! file's data and are repeated in the central directory (the index). Values of 4 GiB or more use zip64
 //! fields. Numbers in parentheses are sections of PKWARE's APPNOTE 6.3.10.
+//!
+//! A streaming reader cannot find the end of a "stored" entry whose size follows it. Data is therefore written
+//! as a deflate stream of uncompressed blocks (RFC 1951, 3.2.4), which marks its own end.
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use crc32fast::Hasher;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -23,6 +26,13 @@ const MADE_BY: u16 = 3 << 8 | NEEDS_ZIP64;
 const UTF8: u16 = 1 << 11;
 /// Sizes and checksum follow the data (bit 3).
 const SIZES_BEHIND: u16 = 1 << 3;
+/// Compression methods (4.4.5).
+const STORED: u16 = 0;
+const DEFLATED: u16 = 8;
+
+/// Maximum data in an uncompressed deflate block.
+const BLOCK_BYTES_MAX: u64 = u16::MAX as u64;
+const BLOCK_HEADER_BYTES: u64 = 5;
 
 /// A zip file being written.
 #[derive(Default)]
@@ -43,11 +53,30 @@ struct File {
     /// Offset of its local header.
     head_at: u64,
     checksum: Hasher,
+    /// Data bytes written so far.
+    written: u64,
 }
 
 impl File {
+    /// Whether the data starts with an empty block. Readers disagree on the size of the data descriptor if the
+    /// deflate stream has exactly [`ELSEWHERE`] bytes.
+    fn is_padded(&self) -> bool {
+        blocks_bytes(self.size) == u64::from(ELSEWHERE)
+    }
+
+    /// The length of the deflate stream.
+    fn deflated_size(&self) -> u64 {
+        blocks_bytes(self.size) + if self.is_padded() { BLOCK_HEADER_BYTES } else { 0 }
+    }
+
+    /// Returns the header of the block that starts at the current offset.
+    fn next_block(&self) -> Vec<u8> {
+        let left = self.size.saturating_sub(self.written);
+        block_header(u16::try_from(left).unwrap_or(u16::MAX), left <= BLOCK_BYTES_MAX)
+    }
+
     fn is_large(&self) -> bool {
-        self.size >= u64::from(ELSEWHERE)
+        self.deflated_size() >= u64::from(ELSEWHERE)
     }
 
     fn is_directory(&self) -> bool {
@@ -56,16 +85,17 @@ impl File {
 
     /// Writes the fields common to the local header and the index entry (4.3.7), from the version to the name
     /// length.
-    fn fields(&self, checksum: u32, size: u32, to: &mut Vec<u8>) {
+    fn fields(&self, checksum: u32, sizes: [u64; 2], to: &mut Vec<u8>) {
         to.put_u16_le(if self.is_large() { NEEDS_ZIP64 } else { NEEDS });
-        to.put_u16_le(if self.is_directory() { UTF8 } else { UTF8 | SIZES_BEHIND });
-        to.put_u16_le(0);
+        to.put_u16_le(if self.size == 0 { UTF8 } else { UTF8 | SIZES_BEHIND });
+        to.put_u16_le(if self.size == 0 { STORED } else { DEFLATED });
         let (time, date) = dos_time(self.modified_s);
         to.put_u16_le(time);
         to.put_u16_le(date);
         to.put_u32_le(checksum);
-        to.put_u32_le(size);
-        to.put_u32_le(size);
+        for size in sizes {
+            to.put_u32_le(if self.is_large() { ELSEWHERE } else { size as u32 });
+        }
         // Path length limits keep this within 16 bits.
         to.put_u16_le(self.name.len() as u16);
     }
@@ -82,7 +112,8 @@ impl File {
 }
 
 impl Zip {
-    /// Returns an entry's local header (4.3.7). A directory is added to the index immediately.
+    /// Returns an entry's local header (4.3.7) and the header of its first block. An entry without data is
+    /// added to the index immediately.
     pub(super) fn head(&mut self, member: Member<'_>) -> Vec<u8> {
         let file = File {
             name: member.name.to_owned(),
@@ -90,10 +121,11 @@ impl Zip {
             modified_s: member.modified_s(),
             head_at: self.at,
             checksum: Hasher::new(),
+            written: 0,
         };
         let mut head = Vec::with_capacity(INDEXED_BYTES_MAX + file.name.len());
         head.put_u32_le(0x0403_4b50);
-        file.fields(0, if file.is_large() { ELSEWHERE } else { 0 }, &mut head);
+        file.fields(0, [0; 2], &mut head);
         head.put_u16_le(TIME_BYTES + if file.is_large() { 20 } else { 0 });
         head.extend_from_slice(file.name.as_bytes());
         file.exact_time(&mut head);
@@ -104,19 +136,32 @@ impl Zip {
             head.put_bytes(0, 16);
         }
         self.at += head.len() as u64;
-        if file.is_directory() {
+        if file.size == 0 {
             self.enter(&file, 0);
         } else {
+            if file.is_padded() {
+                head.extend(block_header(0, false));
+            }
+            head.extend(file.next_block());
             self.file = Some(file);
         }
         head
     }
 
-    /// Adds the next bytes of the current file to its checksum.
-    pub(super) fn see(&mut self, bytes: &[u8]) {
-        if let Some(file) = &mut self.file {
-            file.checksum.update(bytes);
+    /// Adds the next bytes of the current file to its checksum, and returns them with block headers.
+    pub(super) fn data(&mut self, mut bytes: Bytes) -> Vec<Bytes> {
+        let mut pieces = Vec::new();
+        let Some(file) = &mut self.file else { return pieces };
+        file.checksum.update(&bytes);
+        while !bytes.is_empty() {
+            let length = (BLOCK_BYTES_MAX - file.written % BLOCK_BYTES_MAX).min(bytes.len() as u64);
+            pieces.push(bytes.split_to(length as usize));
+            file.written += length;
+            if file.written.is_multiple_of(BLOCK_BYTES_MAX) && file.written < file.size {
+                pieces.push(file.next_block().into());
+            }
         }
+        pieces
     }
 
     /// Returns the data descriptor (4.3.9) and adds the file to the index.
@@ -126,11 +171,10 @@ impl Zip {
         let mut tail = Vec::with_capacity(24);
         tail.put_u32_le(0x0807_4b50);
         tail.put_u32_le(checksum);
-        match u32::try_from(file.size).ok().filter(|_| !file.is_large()) {
-            Some(size) => [size; 2].into_iter().for_each(|size| tail.put_u32_le(size)),
-            None => [file.size; 2].into_iter().for_each(|size| tail.put_u64_le(size)),
+        for size in [file.deflated_size(), file.size] {
+            tail.put_uint_le(size, if file.is_large() { 8 } else { 4 });
         }
-        self.at += file.size + tail.len() as u64;
+        self.at += file.deflated_size() + tail.len() as u64;
         self.enter(&file, checksum);
         tail
     }
@@ -140,7 +184,7 @@ impl Zip {
         let short = |number: u64| u32::try_from(number).unwrap_or(ELSEWHERE);
         let mut elsewhere = Vec::with_capacity(24);
         if file.is_large() {
-            [file.size; 2].into_iter().for_each(|size| elsewhere.put_u64_le(size));
+            [file.size, file.deflated_size()].into_iter().for_each(|size| elsewhere.put_u64_le(size));
         }
         if short(file.head_at) == ELSEWHERE {
             elsewhere.put_u64_le(file.head_at);
@@ -148,7 +192,7 @@ impl Zip {
         let index = &mut self.index;
         index.put_u32_le(0x0201_4b50);
         index.put_u16_le(MADE_BY);
-        file.fields(checksum, short(file.size), index);
+        file.fields(checksum, [file.deflated_size(), file.size], index);
         let extra = if elsewhere.is_empty() { 0 } else { 4 + elsewhere.len() as u16 };
         index.put_u16_le(TIME_BYTES + extra);
         // No comment, first disk, binary data.
@@ -195,6 +239,18 @@ impl Zip {
         index.put_u16_le(0);
         index
     }
+}
+
+/// The length of `size` bytes in full blocks, with their headers.
+fn blocks_bytes(size: u64) -> u64 {
+    size + size.div_ceil(BLOCK_BYTES_MAX) * BLOCK_HEADER_BYTES
+}
+
+fn block_header(length: u16, is_last: bool) -> Vec<u8> {
+    let mut header = vec![u8::from(is_last)];
+    header.put_u16_le(length);
+    header.put_u16_le(!length);
+    header
 }
 
 /// Returns the DOS time and date in UTC (4.4.6), clamped to the years 1980 to 2107.

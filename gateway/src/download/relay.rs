@@ -62,20 +62,21 @@ pub(crate) async fn send(sender: &mpsc::Sender<Piece>, piece: impl Into<Bytes>) 
     sender.send(Ok(piece.into())).await.map_err(gone)
 }
 
-/// Forwards a whole body, passing each piece to `see` first.
+/// Forwards a whole body, sending what `frame` returns for each piece.
 ///
 /// # Errors
 /// Fails if the body is aborted or the client has disconnected.
-pub(crate) async fn pass(
+pub(crate) async fn pass<I: IntoIterator<Item = Bytes>>(
     sender: &mpsc::Sender<Piece>,
     mut body: ReplyBody,
-    mut see: impl FnMut(&[u8]),
+    mut frame: impl FnMut(Bytes) -> I,
 ) -> Result<(), Failure> {
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|broken| Failure::new(ErrorCode::Unavailable, broken.0))?;
-        if let Ok(piece) = frame.into_data() {
-            see(&piece);
-            send(sender, piece).await?;
+    while let Some(next) = body.frame().await {
+        let next = next.map_err(|broken| Failure::new(ErrorCode::Unavailable, broken.0))?;
+        if let Ok(data) = next.into_data() {
+            for piece in frame(data) {
+                send(sender, piece).await?;
+            }
         }
     }
     Ok(())
@@ -92,7 +93,7 @@ mod tests {
         assert_eq!(refused.err().map(|f| f.code), Some(ErrorCode::Corrupt));
         let begun = relay(1, |sender| async move {
             send(&sender, "first").await?;
-            pass(&sender, ReplyBody::whole(Bytes::from_static(b"second")), |_| ()).await?;
+            pass(&sender, ReplyBody::whole(Bytes::from_static(b"second")), Some).await?;
             Err(failure())
         });
         let pieces: Vec<_> = begun.await.unwrap().collect().await;

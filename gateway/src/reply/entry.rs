@@ -2,7 +2,10 @@
 
 use hay_common::ids::ContentHash;
 use hay_common::model::{EntryInfo, EntryKind, LinkTarget};
-use http::header::{ACCEPT_RANGES, CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::header::{
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, LAST_MODIFIED, VARY,
+    X_CONTENT_TYPE_OPTIONS,
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
@@ -63,7 +66,7 @@ impl From<EntryInfo> for EntryJson {
             size: entry.size,
             etag: entry.content_hash.map(entity_tag),
             modified: Moment::of(entry.modified_ms),
-            content_type: entry.content_type,
+            content_type: entry.content_type.filter(|t| is_specified(t)),
             target: entry.link.as_deref().map(named),
             path: entry.path,
         }
@@ -81,6 +84,21 @@ impl EntryJson {
 pub(crate) fn file_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     validators(entry.content_hash, entry.modified_ms, headers);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    // A browser may keep the bytes, but must ask before each use, so that access is checked every time.
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+    headers.insert(VARY, HeaderValue::from_static("Authorization"));
+    sandbox(headers);
+}
+
+/// Adds the headers that keep stored content from running as a page of the gateway's origin.
+pub(crate) fn sandbox(headers: &mut HeaderMap) {
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+}
+
+/// A blank content type, which browsers send for unknown extensions, counts as absent.
+fn is_specified(content_type: &str) -> bool {
+    !content_type.trim().is_empty()
 }
 
 /// Adds the resolved path if a link was followed.
@@ -113,6 +131,7 @@ pub(crate) fn content_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     let content_type = entry
         .content_type
         .as_ref()
+        .filter(|t| is_specified(t))
         .and_then(|t| HeaderValue::from_bytes(t.as_bytes()).ok())
         .unwrap_or(HeaderValue::from_static("application/octet-stream"));
     headers.insert(CONTENT_TYPE, content_type);

@@ -12,7 +12,7 @@ use hay_client::on_its_own;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{ARCHIVE_LACKS_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX};
 use hay_common::model::{EntryInfo, EntryKind};
-use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER, X_CONTENT_TYPE_OPTIONS};
+use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
@@ -23,12 +23,13 @@ use super::read::{content, wanted};
 use super::table::{Operation, Who, run};
 use super::{Ask, tree};
 use crate::app::{App, token};
-use crate::archive::{Archive, ArchiveFormat, Member};
+use crate::archive::{Archive, ArchiveFormat, Member, entry_name};
 use crate::auth::Authenticated;
 use crate::download::relay::{Piece, pass, relay, send};
 use crate::limits::{ARCHIVE_FILES_AHEAD, ARCHIVE_INDEX_BYTES_MAX, DOWNLOAD_PIECE_BYTES};
 use crate::memory::archives::ArchivePlace;
 use crate::meters::RouteLabel;
+use crate::reply::entry::sandbox;
 use crate::reply::{Refusal, Reply, ReplyBody};
 use crate::request::json;
 use crate::request::path::TreePath;
@@ -41,7 +42,8 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::post("/api/nfs/archive", "archiveDirectory", Who::Viewer)
             .to(run!(call => archive(call.app, call.caller, call.ask)))
             .takes::<Archiving>()
-            .gives_bytes("application/x-tar", [200])
+            .gives_bytes(ArchiveFormat::Tar.media_type(), [200])
+            .gives_bytes(ArchiveFormat::Zip.media_type(), [200])
             .about("Streams a directory tree as a tar or zip archive.")
             .fails([ErrorCode::NotDirectory, ErrorCode::TooLarge, ErrorCode::Overloaded])
             .label(RouteLabel::Get),
@@ -71,13 +73,14 @@ async fn archive(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Repl
     }
     let (closing, trailers) = oneshot::channel();
     let archive = Archive::new(format);
-    let work = Sending { folder, format, archive, place, remembered: 0, lacks: Lacks::default() };
+    let (lacks, renamed) = (Report::default(), Report::default());
+    let work = Sending { folder, format, archive, place, remembered: 0, lacks, renamed };
     let stream = relay(1, |sender| work.run(first, sender, closing)).await?;
     let mut reply = Response::new(ReplyBody::open(stream, trailers));
     let headers = reply.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.media_type()));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    sandbox(headers);
     headers.insert(TRAILER, HeaderValue::from(LEFT_OUT));
     if let Ok(value) = HeaderValue::try_from(disposition(&named, format)) {
         headers.insert(CONTENT_DISPOSITION, value);
@@ -187,18 +190,18 @@ where
     futures::stream::iter(listed).map(opening).buffered(ARCHIVE_FILES_AHEAD)
 }
 
-/// Files omitted from the archive.
+/// A list of entries, one per line, that is appended to the archive. Its text is bounded; its count is exact.
 #[derive(Default)]
-struct Lacks {
+struct Report {
     count: u64,
     text: String,
 }
 
-impl Lacks {
-    fn note(&mut self, name: &str, why: &Failure) {
+impl Report {
+    fn note(&mut self, line: &str) {
         self.count += 1;
         if self.text.len() < ARCHIVE_LACKS_BYTES_MAX {
-            self.text.push_str(&format!("{name}: {}: {}\n", why.code, why.message));
+            self.text.extend([line, "\n"]);
         }
     }
 }
@@ -227,7 +230,10 @@ struct Sending {
     place: ArchivePlace,
     /// Current size of the in-memory index, in bytes.
     remembered: usize,
-    lacks: Lacks,
+    /// Files omitted from the archive.
+    lacks: Report,
+    /// Entries whose names were changed to be safe.
+    renamed: Report,
 }
 
 impl Sending {
@@ -243,8 +249,16 @@ impl Sending {
             let Some(after) = after else { break };
             page = self.folder.list(Some(after), LIST_PAGE_INLINE_MAX).await?;
         }
-        if self.lacks.count > 0 {
-            self.name_what_lacks(&sender).await?;
+        let Report { count, text } = &self.renamed;
+        if *count > 0 {
+            let text = format!("{count} names were unsafe to extract and are percent-encoded:\n{text}");
+            self.send_report("renamed", text, &sender).await?;
+        }
+        // Clients look for this report in the last entry.
+        let Report { count, text } = &self.lacks;
+        if *count > 0 {
+            let text = format!("{count} files could not be read and are not in this archive:\n{text}");
+            self.send_report("left-out", text, &sender).await?;
         }
         // Clients that ignore trailers find the same information in the archive.
         let _ = closing.send(HeaderMap::from_iter([(LEFT_OUT, HeaderValue::from(self.lacks.count))]));
@@ -295,18 +309,23 @@ impl Sending {
         let (entry, body) = match opened {
             Ok(opened) => opened,
             Err(why) if may_lack(&why, is_closed) => {
-                self.lacks.note(name, &why);
+                self.lacks.note(&format!("{name}: {}: {}", why.code, why.message));
                 return Ok(());
             }
             Err(why) => return Err(why),
         };
         let head = self.head(Member { name, size: entry.size, modified_ms: entry.modified_ms })?;
         send(sender, head).await?;
-        pass(sender, body, |bytes| self.archive.see(bytes)).await?;
+        pass(sender, body, |bytes| self.archive.data(bytes)).await?;
         self.send_tail(sender).await
     }
 
     fn head(&mut self, member: Member<'_>) -> Result<Vec<u8>, Failure> {
+        let name = entry_name(member.name);
+        if name != member.name {
+            self.renamed.note(&name);
+        }
+        let member = Member { name: &name, ..member };
         // Files may have been added since the index size was computed.
         self.remembered += self.format.remembers(member.name);
         self.place.reserve(self.remembered)?;
@@ -320,19 +339,19 @@ impl Sending {
         }
     }
 
-    /// Appends a final entry that lists the omitted files. Its random name avoids collisions with real files.
-    async fn name_what_lacks(&mut self, sender: &mpsc::Sender<Piece>) -> Result<(), Failure> {
+    /// Appends a report as an entry. Its random name avoids collisions with real files.
+    async fn send_report(
+        &mut self,
+        kind: &str,
+        text: String,
+        sender: &mpsc::Sender<Piece>,
+    ) -> Result<(), Failure> {
         let deps = &self.folder.app.deps;
-        let name = format!("haystore-left-out-{:08x}.txt", deps.random.u32());
+        let name = format!("haystore-{kind}-{:08x}.txt", deps.random.u32());
         let modified_ms = deps.clock.wall_ms();
-        let text = format!(
-            "{} files could not be read and are not in this archive:\n{}",
-            self.lacks.count, self.lacks.text
-        );
         let head = self.head(Member { name: &name, size: text.len() as u64, modified_ms })?;
-        self.archive.see(text.as_bytes());
         send(sender, head).await?;
-        send(sender, text).await?;
+        pass(sender, ReplyBody::whole(text.into()), |bytes| self.archive.data(bytes)).await?;
         self.send_tail(sender).await
     }
 }
@@ -409,9 +428,8 @@ mod tests {
 
     #[test]
     fn what_is_said_of_missing_files_has_an_end() {
-        let mut lacks = Lacks::default();
-        let why = Failure::new(ErrorCode::Corrupt, "damaged");
-        (0..100_000).for_each(|_| lacks.note("name", &why));
+        let mut lacks = Report::default();
+        (0..100_000).for_each(|_| lacks.note("name: corrupt: damaged"));
         assert_eq!(lacks.count, 100_000);
         assert!(lacks.text.len() < 2 * ARCHIVE_LACKS_BYTES_MAX);
     }

@@ -8,7 +8,7 @@ use hay_client::filer::{Resolve, Resolved};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{KIB, REFS_PER_ROW_MAX};
 use hay_common::model::{EntryInfo, EntryKind, LocatedChunk};
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 
 use super::Ask;
@@ -62,6 +62,7 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => read(call.app, call.caller, call.names.0, &call.ask))),
         )
         .gives_bytes("application/octet-stream", [200, 206])
+        .gives_bytes("multipart/byteranges", [206])
         .about("Reads a file, or byte ranges of it.")
         .label(RouteLabel::Get),
         reads(
@@ -79,6 +80,7 @@ pub(super) fn calls() -> Vec<Operation> {
                 .to(run!(call => read(call.app, call.caller, call.names.0, &call.ask))),
         )
         .gives_bytes("application/octet-stream", [200, 206])
+        .gives_bytes("multipart/byteranges", [206])
         .about("Reads a file. Equivalent to `readFile`.")
         .label(RouteLabel::Get),
     ]
@@ -173,7 +175,7 @@ async fn several(
             let known = from_there(chunks.clone(), part.start);
             let body = Box::pin(content(&app, &caller, path, entry, known, part)).await?;
             send(&sender, head).await?;
-            pass(&sender, body, |_| ()).await?;
+            pass(&sender, body, Some).await?;
         }
         send(&sender, multipart.end()).await
     });
@@ -264,8 +266,6 @@ fn describe(entry: &EntryInfo, length: u64, reply: &mut Reply) {
     let headers = reply.headers_mut();
     file_headers(entry, headers);
     content_headers(entry, headers);
-    // A stored file must not run as a page of the gateway's origin.
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
 }
 
