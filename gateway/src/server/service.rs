@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hay_common::error::ErrorCode;
 use hay_proto::rpc::RequestContext;
-use http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use hyper::body::Incoming;
 use tracing::Instrument;
@@ -46,6 +46,8 @@ pub(crate) async fn serve(
     if is_head {
         without_bytes(&mut reply);
     }
+    // Without this header, a browser may reuse a response for another token.
+    reply.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     if let Ok(value) = HeaderValue::try_from(id.to_string()) {
         reply.headers_mut().insert(HeaderName::from_static(REQUEST_ID), value);
     }
