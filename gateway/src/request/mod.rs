@@ -3,6 +3,7 @@
 pub(crate) mod attributes;
 pub(crate) mod conditions;
 pub(crate) mod digest;
+pub(crate) mod envelope;
 pub(crate) mod idempotency;
 pub(crate) mod json;
 pub(crate) mod moment;

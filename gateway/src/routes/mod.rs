@@ -51,8 +51,9 @@ use crate::grpc;
 use crate::meters::RouteLabel;
 use crate::portions::Taken;
 use crate::reply::{Refusal, Reply};
+use crate::request::envelope;
 use crate::request::unread::RequestBody;
-use crate::routes::table::{Call, Found, Place, Run, Table};
+use crate::routes::table::{Call, Content, Found, Place, Run, Table};
 use crate::server::service::Receives;
 use crate::server::usage::InWork;
 use hay_common::error::{ErrorCode, Failure};
@@ -199,13 +200,18 @@ pub(crate) async fn behind_the_door(
 ) -> Result<Reply, Refusal> {
     let refusal = match found.map(|found| (found, found.place.operation(&ask.head.method))) {
         Some((Found { names, .. }, Some(operation))) => {
-            let answered = match operation.run {
-                Some(Run::Guarded(run)) => run(Call { app, caller, names, ask }).await,
-                Some(Run::Open(run)) => {
+            let checked = match operation.takes {
+                Content::Bytes(_) => envelope::check(&ask.head.headers),
+                Content::Nothing | Content::Json(_) => Ok(()),
+            };
+            let answered = match checked.map(|()| operation.run) {
+                Err(refusal) => Err(refusal),
+                Ok(Some(Run::Guarded(run))) => run(Call { app, caller, names, ask }).await,
+                Ok(Some(Run::Open(run))) => {
                     app.administrator(&caller).await?;
                     run(app, &ask.head.headers).await
                 }
-                None => Err(Refusal::new(ErrorCode::Internal, "nothing answers this call")),
+                Ok(None) => Err(Refusal::new(ErrorCode::Internal, "nothing answers this call")),
             };
             match answered {
                 Err(refusal) if refusal.is_about_the_request() => refusal,

@@ -9,7 +9,7 @@ use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX};
-use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, EXPECT, TRANSFER_ENCODING};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, EXPECT, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Version};
 use hyper::body::Body;
@@ -205,12 +205,6 @@ async fn check(
         let hint = "say how long the body is: Content-Length, 0 too, or Transfer-Encoding: chunked";
         let refusal = Refusal::new(ErrorCode::InvalidArgument, hint);
         return Err(refusal.with_status(StatusCode::LENGTH_REQUIRED).closing());
-    }
-    if head.headers.get_all(CONTENT_ENCODING).iter().any(|v| !v.as_bytes().eq_ignore_ascii_case(b"identity"))
-    {
-        let hint = "Content-Encoding is not kept: send the file as it is to be read";
-        let refusal = Refusal::new(ErrorCode::InvalidArgument, hint);
-        return Err(refusal.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
     if length.is_some_and(|l| l > FILE_BYTES_MAX) {
         return Err(Refusal::new(ErrorCode::TooLarge, format!("a file may have {FILE_BYTES_MAX} bytes")));
