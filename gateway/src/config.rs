@@ -65,7 +65,7 @@ pub struct GatewayConfig {
     pub body_rate_window: Duration,
     /// Maximum uploads being received at once. Further uploads get 503.
     pub bodies_max: usize,
-    /// Deadline for receiving request headers, also on a new connection.
+    /// Deadline for the headers of a connection's first request. Later ones have `idle_timeout`.
     pub header_timeout: Duration,
     /// Time after which an idle connection is closed.
     pub idle_timeout: Duration,

@@ -336,6 +336,18 @@ async fn connections_that_ask_nothing_are_closed() {
 }
 
 #[tokio::test]
+async fn a_used_connection_outlives_the_header_timeout() {
+    let (header_timeout, idle_timeout) = (Duration::from_secs(1), Duration::from_secs(3_600));
+    let wire = wire(GatewayConfig { header_timeout, idle_timeout, ..GatewayConfig::default() }).await;
+    let mut used = wire.open(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await;
+    used.read_u8().await.unwrap();
+    // The header timeout has passed once a later, unfinished request has been cut off.
+    rest(&mut wire.open(b"GET / HTTP/1.1\r\nHo").await).await;
+    used.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
+    assert_eq!(rest(&mut used).await.matches("200 OK").count(), 2);
+}
+
+#[tokio::test]
 async fn connections_that_rest_keep_nobody_out_and_those_at_work_stay() {
     let wire = wire(GatewayConfig { connections_max: 3, ..GatewayConfig::default() }).await;
     let head = format!("{PUT}\r\nContent-Length: 3\r\nConnection: close\r\n\r\na");

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::limits::HTTP_HEADER_TIMEOUT;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -29,7 +28,7 @@ const STOPPING_LOOK: Duration = Duration::from_millis(500);
 /// Serves until `shutdown`, then waits up to the grace period for requests in flight.
 pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: CancellationToken) {
     let places = Places::new(app.config.connections_max);
-    let builder = Arc::new(builder(app.config.header_timeout));
+    let builder = Arc::new(builder(app.config.idle_timeout));
     loop {
         let accepted = tokio::select! {
             () = shutdown.cancelled() => break,
@@ -58,10 +57,11 @@ pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: Cancella
     }
 }
 
-fn builder(header_timeout: Duration) -> auto::Builder<TokioExecutor> {
+fn builder(idle_timeout: Duration) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // Without this timeout, an idle connection would stay open forever.
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(header_timeout);
+    // hyper starts this timer when the previous response ends, so it is the idle timeout. `idleness` enforces
+    // the shorter limit on a connection's first request.
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(idle_timeout);
     // This also caps the body data that a connection buffers. hyper itself rejects more than 100 headers.
     builder.http1().max_buf_size(HTTP_HEADER_BYTES_MAX);
     builder
@@ -72,7 +72,9 @@ fn builder(header_timeout: Duration) -> auto::Builder<TokioExecutor> {
         .initial_connection_window_size(HTTP2_STREAM_WINDOW_BYTES * 8)
         .max_header_list_size(HTTP_HEADER_BYTES_MAX as u32)
         .max_send_buf_size(HTTP_HEADER_BYTES_MAX)
-        .keep_alive_interval(HTTP_HEADER_TIMEOUT);
+        // A synchronous client answers no ping while it is idle, so the two must add up to the idle timeout.
+        .keep_alive_interval(idle_timeout / 2)
+        .keep_alive_timeout(idle_timeout / 2);
     builder
 }
 
@@ -80,7 +82,7 @@ enum Idleness {
     Fine,
     /// No request within the idle timeout.
     Rested,
-    /// No request was ever received. hyper starts no timer until it knows the HTTP version.
+    /// No request was received within the header timeout.
     NeverUsed,
 }
 
