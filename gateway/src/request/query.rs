@@ -57,10 +57,22 @@ impl Query {
     /// # Errors
     /// Returns `invalid_argument` unless it is between 1 and `max`.
     pub(crate) fn count(&self, name: &str, default: usize, max: usize) -> Result<usize, Failure> {
+        self.between(name, default, (1, max))
+    }
+
+    /// Returns an integer parameter whose default is 0.
+    ///
+    /// # Errors
+    /// Returns `invalid_argument` unless it is between 0 and `max`.
+    pub(crate) fn number(&self, name: &str, max: usize) -> Result<usize, Failure> {
+        self.between(name, 0, (0, max))
+    }
+
+    fn between(&self, name: &str, default: usize, (min, max): (usize, usize)) -> Result<usize, Failure> {
         let Some(text) = self.text(name) else { return Ok(default) };
         match text.parse() {
-            Ok(n) if (1..=max).contains(&n) => Ok(n),
-            _ => Err(bad(name, &format!("takes a number from 1 to {max}"))),
+            Ok(n) if (min..=max).contains(&n) => Ok(n),
+            _ => Err(bad(name, &format!("takes a number from {min} to {max}"))),
         }
     }
 }

@@ -106,10 +106,7 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
     let prefix = TreePath::of_json(query.text("prefix").unwrap_or(""))?;
     let (prefix, caller) = tree::open(app, caller, prefix).await?;
     let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let wait = match query.text("wait") {
-        Some("0") => 0,
-        _ => query.count("wait", 0, CHANGES_WAIT_MAX.as_secs() as usize)?,
-    };
+    let wait = query.number("wait", CHANGES_WAIT_MAX.as_secs() as usize)?;
     let wanted = Changes {
         since: since(query.text("after").unwrap_or(""))?,
         prefix: prefix.as_str().to_owned(),

@@ -73,7 +73,7 @@ async fn chunks(
     let at = path_to_resolve(app, caller, raw_path).await?;
     let query = Query::parse(query)?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let offset = query.count("after", 0, usize::try_from(FILE_BYTES_MAX).unwrap_or(usize::MAX))? as u64;
+    let offset = query.number("after", usize::try_from(FILE_BYTES_MAX).unwrap_or(usize::MAX))? as u64;
     let count = |chunks: usize| u32::try_from(chunks).unwrap_or(u32::MAX);
     let wanted = |path: &str| Resolve { path: path.to_owned(), offset, chunks: count(limit), suffix: None };
     let found = find(app, at, wanted).await?.filter(|found| found.entry.kind == EntryKind::File);

@@ -190,7 +190,7 @@ async fn wanted(
     let find = |names: &[&str]| {
         names
             .iter()
-            .find_map(|name| pairs.iter().find(|(known, _)| known == name))
+            .find_map(|name| pairs.iter().find(|(known, value)| known == name && !value.is_empty()))
             .map(|(_, value)| value.as_str())
     };
     let concat = text(headers, &CONCAT)?.unwrap_or_default();

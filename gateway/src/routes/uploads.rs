@@ -332,7 +332,7 @@ async fn show(
     (name, query): (&str, Option<&str>),
 ) -> Result<Reply, Refusal> {
     let at = Ongoing::named(app, caller, name).await?;
-    let from = Query::parse(query)?.count("after", 0, u32::MAX as usize)?;
+    let from = Query::parse(query)?.number("after", u32::MAX as usize)?;
     let shown = match at.find(app).await? {
         FoundUpload::Open(upload) => {
             let from = u32::try_from(from).unwrap_or(u32::MAX);
@@ -376,7 +376,7 @@ async fn chunks(
 ) -> Result<Reply, Refusal> {
     let (at, query) = (Ongoing::named(app, caller, name).await?, Query::parse(query)?);
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let from = u32::try_from(query.count("after", 0, u32::MAX as usize)?).unwrap_or(u32::MAX);
+    let from = u32::try_from(query.number("after", u32::MAX as usize)?).unwrap_or(u32::MAX);
     let upload = at.open(app).await?;
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from).filter(|b| *b <= CHUNK_BYTES_MAX as u64) else {
         let text = format!("only chunks of up to {CHUNK_BYTES_MAX} bytes have a SHA-256 that is known");
