@@ -1,5 +1,7 @@
 //! Generates the OpenAPI document from the route table and the handlers' request and response types.
 
+mod constraints;
+
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -9,6 +11,7 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
+use self::constraints::{constrain_fields, merge, text_parameter};
 use crate::reply::refusal::ErrorBody;
 use crate::routes::TABLE;
 use crate::routes::table::{Content, Operation, Parameter, Run, Takes, Who};
@@ -19,7 +22,8 @@ const SCHEMAS: &str = "#/components/schemas/";
 
 const ABOUT: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
     examples and docs/users.md for access control. Every GET route also supports HEAD. The \
-    `x-haystore-access` field states who may call each operation.";
+    `x-haystore-access` field states who may call each operation. The server measures lengths in UTF-8 \
+    bytes.";
 
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     let mut text = format!("{:#}", document());
@@ -84,6 +88,7 @@ fn document() -> Value {
         },
     });
     tidy(&mut document, &short);
+    constrain_fields(&mut document);
     document
 }
 
@@ -130,10 +135,11 @@ fn choice(of: &[Value]) -> Option<Map<String, Value>> {
 
 fn described(operation: &Operation, schemas: &mut Schemas) -> Value {
     let named = names(operation.path).map(|name| {
-        json!({ "name": name, "in": "path", "required": true, "description": about_name(name), "schema": { "type": "string" } })
+        let schema = text_parameter(operation.id, "path", name);
+        json!({ "name": name, "in": "path", "required": true, "description": about_name(name), "schema": schema })
     });
-    let query = operation.query.iter().map(|parameter| parameter_json(parameter, "query"));
-    let headers = operation.headers.iter().map(|parameter| parameter_json(parameter, "header"));
+    let query = operation.query.iter().map(|parameter| parameter_json(operation, parameter, "query"));
+    let headers = operation.headers.iter().map(|parameter| parameter_json(operation, parameter, "header"));
     let parameters: Vec<Value> = named.chain(query).chain(headers).collect();
     let mut value = json!({
         "operationId": operation.id,
@@ -171,9 +177,9 @@ fn about_name(name: &str) -> &'static str {
     }
 }
 
-fn parameter_json(parameter: &Parameter, place: &str) -> Value {
+fn parameter_json(operation: &Operation, parameter: &Parameter, place: &str) -> Value {
     let schema = match parameter.takes {
-        Takes::Text => json!({ "type": "string" }),
+        Takes::Text => text_parameter(operation.id, place, parameter.name),
         Takes::Flag => json!({ "type": "boolean", "default": false }),
         Takes::Number(least, usize::MAX) => json!({ "type": "integer", "format": "int64", "minimum": least }),
         Takes::Number(least, most) => {
@@ -202,11 +208,12 @@ fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
     let mut responses = Map::new();
     for (status, of) in &operation.gives {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
-        let mut response = json!({ "description": reason.unwrap_or("Done") });
-        if let (Value::Object(fields), Some(content)) = (&mut response, content(*of, &mut schemas.answered)) {
-            fields.insert("content".into(), content);
+        let response = json!({ "description": reason.unwrap_or("Done") });
+        let response = responses.entry(status.to_string()).or_insert(response);
+        if let (Value::Object(fields), Some(content)) = (response, content(*of, &mut schemas.answered)) {
+            // One status may have several media types.
+            merge(fields.entry("content").or_insert(json!({})), &content);
         }
-        responses.insert(status.to_string(), response);
     }
     for code in codes(operation) {
         let status = code.http_status().to_string();

@@ -35,6 +35,7 @@ pub(super) fn calls() -> Vec<Operation> {
         Operation::get("/api/nfs/usage/report", "getUsageReport", Who::Tenant)
             .to(run!(call => report(call.app, &call.caller, call.query())))
             .answers::<UsageReportJson>(200)
+            .gives_bytes("text/csv", [200])
             .about("Returns a tenant's daily and total usage, as JSON or CSV.")
             .query([
                 TENANT,
