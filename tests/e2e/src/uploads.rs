@@ -21,7 +21,7 @@ use crate::harness::{Answer, Api, Ran, hay, shared_server};
 const MIB: usize = 1 << 20;
 
 /// Creates a tenant on the shared server and returns an API client with a writable key.
-fn tenant(name: &str) -> Api {
+pub(crate) fn tenant(name: &str) -> Api {
     let server = shared_server();
     let admin = server.credentials();
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", admin.to_str().unwrap())]).ok().text();

@@ -171,6 +171,15 @@ impl Browser {
         }
     }
 
+    /// Adds a header to every later request, including navigations.
+    pub async fn add_header(&self, name: &str, value: &str) {
+        let headers = json!({ "headers": { name: value } });
+        for (command, parameters) in [("Network.enable", json!({})), ("Network.setExtraHTTPHeaders", headers)]
+        {
+            self.say("/goog/cdp/execute", json!({ "cmd": command, "params": parameters })).await;
+        }
+    }
+
     /// Limits the upload rate to `bytes` per second.
     pub async fn send_at_most(&self, bytes: u32) {
         let conditions = json!({ "offline": false, "latency": 0, "download_throughput": 1 << 30, "upload_throughput": bytes });

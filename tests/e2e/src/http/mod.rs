@@ -2,14 +2,18 @@
 //!
 //! Most tests share one server, each using its own directory.
 
+mod archives;
 mod auth;
 mod bodies;
 mod broken_bodies;
+mod browsers;
 mod conditions;
+mod envelopes;
 mod idempotency;
 mod idle;
 mod limits;
 mod listing;
+mod openapi;
 mod paths;
 mod ranges;
 mod routes;
