@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hay_client::filer::{Attributes, Condition, Idempotency, NewIds, Original, PutFile, Resolve};
+use hay_client::filer::{Attributes, Condition, Idempotency, Intent, NewIds, Original, PutFile, Resolve};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::limits::COMPOSED_PARTS_MAX;
@@ -292,7 +292,7 @@ async fn concat(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply
     if !(1..=COMPOSED_PARTS_MAX).contains(&parts.len()) {
         return Err(bad(format!("a file is made of 1 to {COMPOSED_PARTS_MAX} parts at once")).into());
     }
-    let place = tree::open(app, caller, TreePath::of_json(&path)?).await?;
+    let place = tree::open_for(app, caller, TreePath::of_json(&path)?, Intent::Write).await?;
     let wanted = Wanted::of(app, place, headers).await?;
     let attributes = Attributes { content_type, user_metadata: metadata_pairs(&metadata)? };
     let mut print = wanted.print("CONCAT");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Idempotency, NewIds, NewLink};
+use hay_client::filer::{Idempotency, Intent, NewIds, NewLink};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use http::StatusCode;
@@ -72,7 +72,8 @@ pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
     let wanted: Wanted = json::read(ask.body).await?;
     let permission = wanted.permission()?;
     let (source, there) = tree::open(app, caller, TreePath::of_json(&wanted.source)?).await?;
-    let (target, caller) = tree::open(app, caller, TreePath::of_json(&wanted.target)?).await?;
+    let (target, caller) =
+        tree::open_for(app, caller, TreePath::of_json(&wanted.target)?, Intent::Write).await?;
     let source_tree = there.tree().unwrap_or(own);
     let print = Fingerprint::of("create link").in_tree(caller.tree()).with(target.as_str().as_bytes());
     let print = print.with(source_tree.as_bytes()).with(source.as_str().as_bytes());

@@ -11,12 +11,13 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::table::{LIMIT, Operation, Parameter, Who, run};
-use super::tree::tree_path;
+use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::meters::RouteLabel;
 use crate::reply::entry::EntryJson;
 use crate::reply::{self, Refusal, Reply};
+use crate::request::path::TreePath;
 use crate::request::query::Query;
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -52,7 +53,7 @@ pub(super) async fn list(
     raw_path: &str,
     head: &Parts,
 ) -> Result<Reply, Refusal> {
-    let (path, caller) = tree_path(app, caller, raw_path).await?;
+    let (path, caller) = tree::open(app, caller, TreePath::parse(raw_path)?).await?;
     let (front, directory) = (path.front(), path.into_directory());
     let query = Query::parse(head.uri.query())?;
     let recursive = query.flag("recursive")?;

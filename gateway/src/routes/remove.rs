@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Delete, Deleted, Idempotency};
+use hay_client::filer::{Delete, Deleted, Idempotency, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 use http::request::Parts;
@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::table::{Operation, Parameter, Who, run};
-use super::tree::tree_path;
+use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::ingest::{condition_print, write_condition};
@@ -18,6 +18,7 @@ use crate::meters::RouteLabel;
 use crate::reply::{self, Refusal, Reply};
 use crate::request::conditions::Conditions;
 use crate::request::idempotency::{self, Fingerprint};
+use crate::request::path::TreePath;
 use crate::request::query::Query;
 
 pub(super) fn calls() -> Vec<Operation> {
@@ -52,7 +53,7 @@ pub(super) async fn remove(
     raw_path: &str,
     head: &Parts,
 ) -> Result<Reply, Refusal> {
-    let (path, caller) = tree_path(app, caller, raw_path).await?;
+    let (path, caller) = tree::open_for(app, caller, TreePath::parse(raw_path)?, Intent::Delete).await?;
     let conditions = Conditions::parse_for_write(&head.headers)?;
     let recursive = Query::parse(head.uri.query())?.flag("recursive")?;
     let key = idempotency::key(&head.headers)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Idempotency, Rename};
+use hay_client::filer::{Idempotency, Intent, Rename};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -77,8 +77,8 @@ pub(super) async fn rename(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
     }
     let key = idempotency::key(headers)?;
     let Renaming { from, to, replace } = json::read(ask.body).await?;
-    let (from, of_from) = tree::open(app, caller, TreePath::of_json(&from)?).await?;
-    let (to, of_to) = tree::open(app, caller, TreePath::of_json(&to)?).await?;
+    let (from, of_from) = tree::open_for(app, caller, TreePath::of_json(&from)?, Intent::Write).await?;
+    let (to, of_to) = tree::open_for(app, caller, TreePath::of_json(&to)?, Intent::Write).await?;
     if of_from.tree() != of_to.tree() {
         let hint = "a rename stays inside the tree of one tenant: copy the file, and remove it here";
         return Err(Refusal::new(ErrorCode::InvalidArgument, hint));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Idempotency, NewImport, NewShare, Share};
+use hay_client::filer::{Idempotency, Intent, NewImport, NewShare, Share};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ImportId, ShareId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -150,7 +150,8 @@ pub(super) async fn create(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
     wanted.check()?;
     let (expires_ms, allowed_tenants) =
         (wanted.expires_at.as_deref().map(moment).transpose()?, wanted.allowed()?);
-    let (path, caller) = tree::open(app, caller, TreePath::of_json(&wanted.path)?).await?;
+    let (path, caller) =
+        tree::open_for(app, caller, TreePath::of_json(&wanted.path)?, Intent::Administer).await?;
     let random = app.deps.random.as_ref();
     let mut secret = [0; 32];
     random.fill(&mut secret);
@@ -283,7 +284,7 @@ async fn in_tree(
         None => Ok((String::new(), caller)),
         Some(name) => {
             let root = TreePath::of_json(&format!("{TENANT}{name}/"))?;
-            let (root, caller) = tree::open(app, caller, root).await?;
+            let (root, caller) = tree::open_for(app, caller, root, Intent::Administer).await?;
             Ok((root.front(), caller))
         }
     }
@@ -333,7 +334,8 @@ pub(super) async fn import(app: &Arc<App>, caller: Authenticated, ask: Ask) -> R
     let home = app.whoami(&caller).await?.principal.tenant;
     let once = idempotency::key(&ask.head.headers)?;
     let WantedImport { share_ref, target_path, password } = json::read(ask.body).await?;
-    let (target, caller) = tree::open(app, caller, TreePath::of_json(&target_path)?).await?;
+    let (target, caller) =
+        tree::open_for(app, caller, TreePath::of_json(&target_path)?, Intent::Write).await?;
     let password_hash = match password {
         Some(password) => Some(app.passwords.hash(home, password, &share_ref).await?),
         None => None,

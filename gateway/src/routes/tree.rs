@@ -1,6 +1,6 @@
 //! Determines which tree a path refers to: the caller's own, another tenant's or a shared namespace.
 
-use hay_client::filer::{Member, Resolve, Tenant, WhichTenants};
+use hay_client::filer::{Intent, Member, Resolve, Tenant, WhichTenants};
 use hay_common::error::{ErrorCode, Failure};
 
 use super::namespaces;
@@ -8,7 +8,7 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::request::path::{MOUNTS, TreePath};
 
-/// Parses a request path and switches the caller to its tree. Administrators can access every tree. Other
+/// Parses the path of a write and switches the caller to its tree. Administrators can access every tree. Other
 /// callers can access their own, and trees in which they may see the path.
 ///
 /// # Errors
@@ -19,7 +19,7 @@ pub(super) async fn tree_path(
     caller: Authenticated,
     raw: &str,
 ) -> Result<(TreePath, Authenticated), Failure> {
-    open(app, caller, TreePath::parse(raw)?).await
+    open_for(app, caller, TreePath::parse(raw)?, Intent::Write).await
 }
 
 /// Like [`tree_path`], for a path that is resolved right away. A tenant prefix is not looked up, but returned
@@ -40,7 +40,7 @@ pub(super) async fn path_to_resolve(
     }
 }
 
-/// Switches the caller to the tenant's tree or shared namespace that contains the path.
+/// Switches the caller to the tenant's tree or shared namespace that contains the path, for a read.
 ///
 /// # Errors
 /// See [`tree_path`].
@@ -49,12 +49,25 @@ pub(crate) async fn open(
     caller: Authenticated,
     path: TreePath,
 ) -> Result<(TreePath, Authenticated), Failure> {
-    let (path, caller) = of_tenant(app, caller, path).await?;
+    open_for(app, caller, path, Intent::Read).await
+}
+
+/// Like [`open`], for any kind of access. A denial is audited as an attempt at `intent`.
+///
+/// # Errors
+/// See [`tree_path`].
+pub(super) async fn open_for(
+    app: &App,
+    caller: Authenticated,
+    path: TreePath,
+    intent: Intent,
+) -> Result<(TreePath, Authenticated), Failure> {
+    let (path, caller) = of_tenant(app, caller, path, intent).await?;
     if path.names_below_mounts().is_none() {
         return Ok((path, caller));
     }
     // Later calls name the tree by ID, and each checks access again.
-    match app.deps.filer.mounted(token(&caller), path.as_str()).await? {
+    match app.deps.filer.mounted(token(&caller), path.as_str(), intent).await? {
         Some((tree, below)) => Ok((path.behind_its_mount(below), caller.in_tree(tree))),
         None => Ok((path, caller)),
     }
@@ -71,8 +84,8 @@ pub(super) async fn open_to_grant(
     path: TreePath,
 ) -> Result<(TreePath, Authenticated), Failure> {
     match path.names_below_mounts() {
-        Some(1) => of_tenant(app, caller, path.into_named()).await,
-        _ => open(app, caller, path).await,
+        Some(1) => of_tenant(app, caller, path.into_named(), Intent::Administer).await,
+        _ => open_for(app, caller, path, Intent::Administer).await,
     }
 }
 
@@ -86,7 +99,7 @@ pub(super) async fn open_to_say(
     caller: Authenticated,
     path: TreePath,
 ) -> Result<(TreePath, Authenticated), Failure> {
-    let (path, caller) = open(app, caller, path).await?;
+    let (path, caller) = open_for(app, caller, path, Intent::Administer).await?;
     let Some(name) = path.name_at_mounts() else { return Ok((path, caller)) };
     let namespace = match namespaces::find(app, &caller, name).await {
         Err(unknown) if unknown.code == ErrorCode::NotFound => return Ok((path, caller)),
@@ -100,11 +113,22 @@ pub(super) async fn open_to_say(
             ErrorCode::IsDirectory => Ok((path, caller)),
             // There is no entry, or only the mount of a former membership.
             ErrorCode::NotFound | ErrorCode::LinkRevoked | ErrorCode::LinkDangling => {
-                Err(not_mounted(path.as_str(), &namespace.members))
+                let is_invited = caller.tree().is_none() && namespace.own.is_some_and(|own| !own.has_joined);
+                Err(if is_invited {
+                    not_joined(name)
+                } else {
+                    not_mounted(path.as_str(), &namespace.members)
+                })
             }
             _ => Err(failure),
         },
     }
+}
+
+fn not_joined(name: &str) -> Failure {
+    let text =
+        format!("your tenant has not joined shared namespace {name:?}; run `hay namespace join {name}`");
+    Failure::new(ErrorCode::NotFound, text)
 }
 
 /// Builds the error for a namespace that is not mounted, suggesting a member's tree through which it is
@@ -121,6 +145,7 @@ async fn of_tenant(
     app: &App,
     caller: Authenticated,
     path: TreePath,
+    intent: Intent,
 ) -> Result<(TreePath, Authenticated), Failure> {
     let Some(name) = path.tenant() else { return Ok((path, caller)) };
     let who = app.whoami(&caller).await?;
@@ -129,7 +154,7 @@ async fn of_tenant(
     }
     if !who.principal.administrator {
         // Each later call checks access again.
-        let tree = app.deps.filer.open_tree(token(&caller), name, path.as_str()).await?;
+        let tree = app.deps.filer.open_tree(token(&caller), name, path.as_str(), intent).await?;
         return Ok((path, caller.in_tree(tree)));
     }
     // Use the ID from here on, because the name may be reassigned during the request.

@@ -42,7 +42,7 @@ pub use encryption::{
 };
 pub use namespaces::{Member, Namespace, NamespaceDeed, NewMember, WhichNamespaces};
 pub use people::{NamedPrincipal, PeopleChange, Person, WhichPeople};
-pub use permissions::{Granted, Grantee, Permit, PermitChange, WhichGrants};
+pub use permissions::{Granted, Grantee, Intent, Permit, PermitChange, WhichGrants};
 pub use session::{Session, Ticket};
 pub use shares::{Imported, NewImport, NewLink, NewShare, Share};
 pub use tenants::{Change, Key, NewSecret, Tenant, WhichTenants};

@@ -4,7 +4,7 @@ use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 
-use super::{Caller, FilerClient, Usage};
+use super::{Caller, FilerClient, Intent, Usage};
 use crate::grpc::namespaces as grpc;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,8 +100,13 @@ impl FilerClient {
     }
 
     /// If `path` contains a mount, returns the shared namespace's id and the path within it.
-    pub async fn mounted(&self, caller: Caller, path: &str) -> Result<Option<(TenantId, String)>, Failure> {
-        match self.once_more((), |()| grpc::mounted(&self.0.filer, caller, path)).await {
+    pub async fn mounted(
+        &self,
+        caller: Caller,
+        path: &str,
+        intent: Intent,
+    ) -> Result<Option<(TenantId, String)>, Failure> {
+        match self.once_more((), |()| grpc::mounted(&self.0.filer, caller, path, intent)).await {
             // An older filer rejects this query, and has no namespaces anyway.
             Err(unknown) if unknown.code == ErrorCode::InvalidArgument => Ok(None),
             found => found,

@@ -6,6 +6,16 @@ use hay_common::ids::{PrincipalId, TenantId};
 use super::{Caller, FilerClient, Idempotency, NamedPrincipal};
 use crate::grpc::permissions as grpc;
 
+/// What a caller is about to do at a path. It only determines how a denial is audited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Intent {
+    Read,
+    Write,
+    Delete,
+    /// Manage grants, shares or policies.
+    Administer,
+}
+
 /// The subject of a grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Grantee {
@@ -69,8 +79,14 @@ impl FilerClient {
 
     /// Returns the id of `tenant` if the caller may view `path` in its tree. Otherwise fails with
     /// `not_found`, whether or not the tenant and path exist.
-    pub async fn open_tree(&self, caller: Caller, tenant: &str, path: &str) -> Result<TenantId, Failure> {
-        self.once_more((), |()| grpc::open_tree(&self.0.filer, caller, tenant, path)).await
+    pub async fn open_tree(
+        &self,
+        caller: Caller,
+        tenant: &str,
+        path: &str,
+        intent: Intent,
+    ) -> Result<TenantId, Failure> {
+        self.once_more((), |()| grpc::open_tree(&self.0.filer, caller, tenant, path, intent)).await
     }
 
     /// Checks whether the caller, or `other` if given, has `relation` on `path`.

@@ -7,8 +7,8 @@ use hay_proto::rpc::DynFiler;
 use hay_proto::v1::{self, administer, change_namespace::Deed, permissions_request::Ask};
 
 use super::filer::usage;
-use super::permissions::ask;
-use crate::filer::{Caller, Member, Namespace, NamespaceDeed, NewMember, WhichNamespaces};
+use super::permissions::{ask, ask_with};
+use crate::filer::{Caller, Intent, Member, Namespace, NamespaceDeed, NewMember, WhichNamespaces};
 
 fn seed(ids: u128) -> v1::IdSeed {
     v1::IdSeed { high: (ids >> 64) as u64, low: ids as u64 }
@@ -62,8 +62,9 @@ pub(crate) async fn mounted(
     filer: &DynFiler,
     from: Caller,
     path: &str,
+    intent: Intent,
 ) -> Result<Option<(TenantId, String)>, Failure> {
-    let reply = ask(filer, from, Ask::Mounted(path.to_owned().into())).await?;
+    let reply = ask_with(filer, from, Ask::Mounted(path.to_owned().into()), intent).await?;
     if reply.tree.is_empty() {
         return Ok(None);
     }

@@ -9,7 +9,7 @@ use tonic::Request;
 
 use super::filer::{caller, idempotency};
 use super::people;
-use crate::filer::{Caller, Granted, Grantee, Permit, PermitChange, WhichGrants};
+use crate::filer::{Caller, Granted, Grantee, Intent, Permit, PermitChange, WhichGrants};
 
 fn grantee(to: Grantee) -> v1::Grantee {
     match to {
@@ -54,7 +54,22 @@ pub(crate) fn permit_op(wanted: Permit) -> Op {
 }
 
 pub(super) async fn ask(filer: &DynFiler, from: Caller, ask: Ask) -> Result<v1::PermissionsReply, Failure> {
-    let request = v1::PermissionsRequest { caller: caller(from), ask: Some(ask) };
+    ask_with(filer, from, ask, Intent::Read).await
+}
+
+pub(super) async fn ask_with(
+    filer: &DynFiler,
+    from: Caller,
+    ask: Ask,
+    intent: Intent,
+) -> Result<v1::PermissionsReply, Failure> {
+    let intent = match intent {
+        Intent::Read => v1::Intent::Read,
+        Intent::Write => v1::Intent::Write,
+        Intent::Delete => v1::Intent::Delete,
+        Intent::Administer => v1::Intent::Administer,
+    };
+    let request = v1::PermissionsRequest { caller: caller(from), ask: Some(ask), intent: intent.into() };
     let reply = filer.permissions(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     Ok(reply.into_inner())
 }
@@ -64,9 +79,10 @@ pub(crate) async fn open_tree(
     from: Caller,
     tenant: &str,
     path: &str,
+    intent: Intent,
 ) -> Result<TenantId, Failure> {
     let open = v1::OpenTree { tenant: tenant.to_owned(), path: path.to_owned().into() };
-    let reply = ask(filer, from, Ask::Open(open)).await?;
+    let reply = ask_with(filer, from, Ask::Open(open), intent).await?;
     Ok(TenantId::from_wire("permissions.tree", &reply.tree)?)
 }
 
