@@ -256,11 +256,6 @@ pub const CHANGE_CURSOR_BYTES: usize = 16;
 
 /// Default number of records in a page. The maximum is [`LIST_PAGE_MAX`].
 pub const AUDIT_PAGE_DEFAULT: usize = 1_000;
-/// Maximum groups of denials counted by caller, action and outcome. Further denials are grouped only by
-/// action and outcome.
-pub const AUDIT_DENIALS_MAX: usize = 64;
-/// Length to which the path of a denied request is truncated, since the denied caller controls it.
-pub const AUDIT_DENIED_OBJECT_BYTES_MAX: usize = 128;
 
 // ---- metadata backups ----
 

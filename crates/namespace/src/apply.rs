@@ -12,8 +12,8 @@ use super::rows::{Batch, Rows, RowsError, read};
 use super::session::Admission;
 use super::{
     audit, backup, charging, collect, compose, content, delete, directory, encryption, feed, leaves,
-    manifest, merge, moves, path, permissions, put, refused, rename, session, shares, staging, stored_backup,
-    sweep, tenants, uploads,
+    manifest, merge, moves, path, permissions, put, refused, rename, session, shares, spaces, staging,
+    stored_backup, sweep, tenants, uploads,
 };
 use crate::limits::{LOG_TIME_JUMP_MAX, LOG_TIME_LEAD_MAX};
 use crate::schema::keys;
@@ -208,6 +208,7 @@ fn operate(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
             operate(context, op)
         }
         Op::NoteDenials { denied, kept_max } => audit::note_denials(context, denied, *kept_max),
+        Op::RecordDenials { denials, kept_max } => audit::record_denials(context, denials, *kept_max),
         Op::ForgetAudit { kept_ms, max } => audit::forget(context, *kept_ms, *max),
         Op::NoteRead(read) => audit::note_read(context, read),
         Op::NoteReads { tree, reads } => audit::note_reads(context, *tree, reads),
@@ -327,6 +328,9 @@ fn client(context: &mut Context<'_, '_>, command: &ClientCommand, tree: Option<T
     visitor.may_act(context.batch, &command.action, context.wall_ms.max(context.log_ms))?;
     if command.action.changes_tree() {
         may_write(&who)?;
+    }
+    if let Some(path) = spaces::destination(&command.action) {
+        spaces::check_not_reserved(context.batch, &visitor, path)?;
     }
     let answer = visitor.told(act(context, command, &who))?;
     if let Some(tree) = tree {

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::ahead::client;
-use super::audit::{GuestRead, ReadBy};
+use super::audit::{Denial, GuestRead, ReadBy};
 use super::charging::Metering;
 pub use super::collect::CondemnedCopy;
 use super::compose::Compose;
@@ -142,7 +142,7 @@ pub enum Op {
     Pack { packed: Vec<Packed> },
     /// An audited operation with its caller.
     Audited(Audited),
-    /// Records denied requests in the audit log.
+    /// Records denied requests in the audit log, before [`super::audit::OWNER_DENIALS_SINCE`].
     NoteDenials {
         /// Denial counts by caller, action and outcome.
         denied: Vec<Denied<TokenHash>>,
@@ -173,6 +173,12 @@ pub enum Op {
     KeepKeys(KeepKeys),
     /// Converts one leaf of a large file's manifest to a shared leaf. See [`super::leaves::SINCE`].
     Fold { tenant: TenantId, manifest: ManifestId },
+    /// Records denied requests in the audit log. See [`super::audit::OWNER_DENIALS_SINCE`].
+    RecordDenials {
+        denials: Vec<Denial>,
+        /// Maximum number of records in each chain of denials.
+        kept_max: u32,
+    },
 }
 
 impl Op {

@@ -231,6 +231,13 @@ impl Rows for Tree<'_> {
             Some(lens) => lens.walk(self.rows, range, order, visit),
         }
     }
+
+    fn look_ahead(&self, keys: Vec<Key>) -> Result<(), RowsError> {
+        match &self.lens {
+            None => self.rows.look_ahead(keys),
+            Some(lens) => self.rows.look_ahead(keys.iter().filter_map(|key| lens.stands_at(key)).collect()),
+        }
+    }
 }
 
 /// Checks that an entry may be created at `path`.

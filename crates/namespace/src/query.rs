@@ -25,7 +25,7 @@ use super::seen::Seen;
 use super::session::{Asked, asked_before, is_answered, put_before};
 use super::shares::{is_withdrawn, may_be_read};
 use super::staging::{staged_data, staged_sums};
-use super::{chunking, content, encryption, leaves, links, put, quota, uploads};
+use super::{chunking, content, encryption, leaves, links, put, quota, spaces, uploads};
 use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::is_leaf;
@@ -133,7 +133,9 @@ pub fn check_put<'k>(
     }
     visitor.may_now(rows, Need::Write(&wanted.path))?;
     may_write(&who)?;
-    let place = visitor.told(put::place(&Tree::of(rows, tenant)?, tenant, wanted))?;
+    let tree = Tree::of(rows, tenant)?;
+    spaces::check_not_reserved(&tree, &visitor, &wanted.path)?;
+    let place = visitor.told(put::place(&tree, tenant, wanted))?;
     let Coming { known, size } = coming.into();
     let size = match known {
         Some(NewContent::Chunk(wanted)) => Some(u64::from(wanted.chunk.size)),

@@ -119,6 +119,10 @@ impl Rows for At<'_> {
         self.rows.walk(range, order, visit)
     }
 
+    fn look_ahead(&self, keys: Vec<Key>) -> Result<(), RowsError> {
+        self.rows.look_ahead(keys)
+    }
+
     fn sees(&self, sight: &Sight) -> Option<bool> {
         self.rows.sees(sight)
     }

@@ -4,8 +4,9 @@ use hay_client::filer::{ContentsChecked, Merging, Reconciling, Unread, VolumeChe
 use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
 use hay_common::model::EntryInfo;
+use hay_namespace::audit::Attempt;
 use hay_namespace::collect::Garbage;
-use hay_namespace::command::{Action, PutFile, TokenHash};
+use hay_namespace::command::{Action, Caller, PutFile};
 use hay_namespace::compose::Compose;
 use hay_namespace::query::WhoIs;
 use hay_namespace::schema::values::{Answer, CollectedRow, Content, EntryRow, Role, StagingRow};
@@ -26,16 +27,15 @@ pub(super) enum Asked {
     Put { path: String, content_type: Option<String>, user_metadata: Vec<(String, String)> },
     /// The creation of a directory.
     Directory { path: String },
-    /// An import, with its target path.
-    Import { path: String },
-    /// The creation of a link, with the link's own path.
-    Link { path: String },
-    /// Any other command.
+    /// Another command whose denial is audited, with its path if it has one.
+    Other { attempt: Attempt, path: String },
+    /// A command that only cleans up, for example after a denial that is already counted.
     Nothing,
 }
 
 impl Asked {
     pub fn of(action: &Action) -> Self {
+        let other = |attempt, path: &str| Self::Other { attempt, path: path.to_owned() };
         match action {
             Action::PutFile(put)
             | Action::PutStaged(PutStaged { file: put, .. })
@@ -51,48 +51,35 @@ impl Asked {
                 Self::Put { path: complete.path.clone(), content_type: None, user_metadata: Vec::new() }
             }
             Action::MakeDirectory(make) => Self::Directory { path: make.path.clone() },
-            Action::Sharing(Sharing { change: SharingChange::Import(import), .. }) => {
-                Self::Import { path: import.target.clone() }
+            Action::Sharing(Sharing { change, .. }) => match change {
+                SharingChange::Import(import) => other(Attempt::Action(Deed::ImportShare), &import.target),
+                SharingChange::Link(link) => other(Attempt::Action(Deed::CreateLink), &link.target),
+                SharingChange::Create(share) => other(Attempt::ADMINISTER, &share.path),
+                SharingChange::Revoke(_) => other(Attempt::ADMINISTER, ""),
+                SharingChange::GoOn { .. } => other(Attempt::WRITE, ""),
+            },
+            Action::Delete(delete) | Action::DeleteRest(_, delete) => other(Attempt::Delete, &delete.path),
+            Action::Rename(rename) => other(Attempt::WRITE, &rename.from),
+            Action::Permit(permit) => other(Attempt::ADMINISTER, &permit.path),
+            Action::Administer(_) => other(Attempt::ADMINISTER, ""),
+            Action::AddReferences(_) | Action::ReportDamaged { .. } | Action::Upload(_) => {
+                other(Attempt::WRITE, "")
             }
-            Action::Sharing(Sharing { change: SharingChange::Link(link), .. }) => {
-                Self::Link { path: link.target.clone() }
-            }
-            Action::AddReferences(_)
-            | Action::AbandonManifest { .. }
-            | Action::Discard(_)
-            | Action::Delete(_)
-            | Action::DeleteRest(..)
-            | Action::ReportDamaged { .. }
-            | Action::Administer(_)
-            | Action::Rename(_)
-            | Action::Permit(_)
-            | Action::Upload(_)
-            | Action::Sharing(_) => Self::Nothing,
+            Action::AbandonManifest { .. } | Action::Discard(_) => Self::Nothing,
         }
     }
 
-    /// Like `of`, but also returns the caller's token.
-    pub fn of_whom(sent: &Sent) -> (Option<TokenHash>, Self) {
-        (Some(sent.command.token), Self::of(&sent.command.action))
+    /// Like `of`, but also returns the caller.
+    pub fn of_whom(sent: &Sent) -> (Option<Caller>, Self) {
+        (Some(Caller { token: sent.command.token, tree: sent.tree }), Self::of(&sent.command.action))
     }
 
-    /// Returns the path, or an empty string for `Nothing`.
-    pub fn path(&self) -> &str {
+    /// Returns the attempt and path to record in the audit log if the command is denied.
+    pub fn attempt(&self) -> Option<(Attempt, &str)> {
         match self {
-            Self::Put { path, .. }
-            | Self::Directory { path }
-            | Self::Import { path }
-            | Self::Link { path } => path,
-            Self::Nothing => "",
-        }
-    }
-
-    /// Returns the action to record in the audit log if the command is denied.
-    pub fn deed(&self) -> Deed {
-        match self {
-            Self::Import { .. } => Deed::ImportShare,
-            Self::Link { .. } => Deed::CreateLink,
-            Self::Put { .. } | Self::Directory { .. } | Self::Nothing => Deed::Write,
+            Self::Put { path, .. } | Self::Directory { path } => Some((Attempt::WRITE, path)),
+            Self::Other { attempt, path } => Some((*attempt, path)),
+            Self::Nothing => None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::PrincipalId;
+use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
 use hay_namespace::permissions::query::{GrantInfo, WhichGrants};
 use hay_namespace::permissions::{Grantee, Permit, PermitChange};
@@ -62,8 +63,16 @@ pub(super) fn permit(wanted: v1::Permit) -> Result<Permit, Failure> {
 
 /// Decodes the caller and the permission query.
 pub(super) fn asked(request: v1::PermissionsRequest) -> Result<(Caller, Asked), Failure> {
+    let attempt = match request.intent() {
+        v1::Intent::Read => Attempt::READ,
+        v1::Intent::Write => Attempt::WRITE,
+        v1::Intent::Delete => Attempt::Delete,
+        v1::Intent::Administer => Attempt::ADMINISTER,
+    };
     let asked = match required("permissions.ask", request.ask)? {
-        Ask::Open(open) => Asked::Open { tenant: open.tenant, path: text("open_tree.path", open.path)? },
+        Ask::Open(open) => {
+            Asked::Open { tenant: open.tenant, path: text("open_tree.path", open.path)?, attempt }
+        }
         Ask::Check(check) => Asked::Check {
             path: text("check_permission.path", check.path)?,
             relation: relation(&check.relation)?,
@@ -72,7 +81,7 @@ pub(super) fn asked(request: v1::PermissionsRequest) -> Result<(Caller, Asked), 
         Ask::At(path) => Asked::List(WhichGrants::At(text("permissions.at", path)?)),
         Ask::AllAfter(after) => Asked::List(WhichGrants::All(after.into())),
         Ask::Follow(path) => Asked::Follow(text("permissions.follow", path)?),
-        Ask::Mounted(path) => Asked::Mounted(text("permissions.mounted", path)?),
+        Ask::Mounted(path) => Asked::Mounted(text("permissions.mounted", path)?, attempt),
         Ask::Namespaces(which) => Asked::Spaces(spaces::which(which)?),
     };
     Ok((inbound::caller(request.caller)?, asked))

@@ -5,6 +5,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ContentHash, ManifestId, SessionId, VolumeId};
 use hay_common::model::Durability;
 use hay_consensus::grpc::{changed_out, members_out, wanted_change};
+use hay_namespace::command::Caller;
 use hay_namespace::query::Sums;
 use hay_proto::convert::{WireId, array, required, text};
 use hay_proto::rpc::{to_status, with_leader};
@@ -48,9 +49,9 @@ impl v1::filer_server::Filer for Filer {
         if let Some(failure) = elsewhere(&answers) {
             return Err(self.refuse(failure));
         }
-        let outcome = |((token, asked), answer): ((Option<TokenHash>, outbound::Asked), _)| {
-            if let Some(token) = token {
-                self.core.auditing.note(token, (asked.deed(), asked.path()), &answer);
+        let outcome = |((caller, asked), answer): ((Option<Caller>, outbound::Asked), _)| {
+            if let Some((caller, attempt)) = caller.zip(asked.attempt()) {
+                self.core.auditing.note_in(caller, attempt, &answer);
             }
             outbound::outcome(asked, answer)
         };

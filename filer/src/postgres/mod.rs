@@ -211,6 +211,7 @@ impl Postgres {
             Op::OpenSessions { .. }
                 | Op::Bootstrap(_)
                 | Op::NoteDenials { .. }
+                | Op::RecordDenials { .. }
                 | Op::NoteRead(_)
                 | Op::NoteReads { .. }
                 | Op::KeepKeys(_)

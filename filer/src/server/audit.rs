@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use hay_common::audit::{Action, Chain, Denials, Outcome};
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::audit::{Action, Chain};
+use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::model::EntryKind;
 use hay_namespace::apply::Refusal;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
-use hay_namespace::audit::{GUESTS_SINCE, ReadBy, SINCE, is_due};
+use hay_namespace::audit::{GUESTS_SINCE, PendingDenials, ReadBy, SINCE, is_due};
 use hay_namespace::command::{Audited, Op, Reply, TokenHash};
 use hay_namespace::rows::Rows;
 use hay_proto::rpc::request_id;
@@ -22,18 +22,19 @@ use tokio::sync::Notify;
 use super::core::{Core, ResolveItem, Resolved, unexpected};
 use super::telling::Telling;
 use crate::limits::{
-    AUDIT_CHAINS_AT_ONCE, AUDIT_DENIALS_EVERY, AUDIT_DENIALS_GATHERED, AUDIT_DENIALS_KEPT_MAX,
-    AUDIT_DENIALS_LAST_WAIT, AUDIT_FORGOTTEN_MAX, AUDIT_HEADS_EVERY, AUDIT_READ_AGAIN, AUDIT_READS_KNOWN_MAX,
-    CHANGES_FORGETS_MAX,
+    AUDIT_CHAINS_AT_ONCE, AUDIT_DENIALS_EVERY, AUDIT_DENIALS_GATHERED, AUDIT_DENIALS_LAST_WAIT,
+    AUDIT_FORGOTTEN_MAX, AUDIT_HEADS_EVERY, AUDIT_READ_AGAIN, AUDIT_READS_KNOWN_MAX, CHANGES_FORGETS_MAX,
 };
 use crate::store::Effort;
+
+mod denials;
 
 /// A filer's in-memory audit state.
 pub(crate) struct Auditing {
     /// Retention period of records.
     pub kept: Duration,
     /// Denials that have not been written yet.
-    denials: Mutex<Denials<TokenHash>>,
+    denials: Mutex<PendingDenials>,
     to_note: Notify,
     /// Queue of cross-tenant reads to be recorded.
     pub telling: Telling,
@@ -62,31 +63,6 @@ impl Auditing {
             reads.clear();
         }
         reads.insert(read, now);
-    }
-
-    /// Counts `result` in memory if it is a denial. No command is proposed here, however many denials there
-    /// are.
-    pub fn note<T>(&self, token: TokenHash, (action, object): (Action, &str), result: &Result<T, Failure>) {
-        let Err(failure) = result else { return };
-        let (who, outcome) = match failure.code {
-            // Count all unknown tokens together, because a guessing attacker uses a new one each time.
-            ErrorCode::Unauthenticated => (None, Outcome::Unauthenticated),
-            ErrorCode::Forbidden | ErrorCode::LinkRevoked => (Some(token), Outcome::Forbidden),
-            // The share reference is invalid or has ended.
-            ErrorCode::NotFound | ErrorCode::ShareEnded if action == Action::ImportShare => {
-                (Some(token), Outcome::Forbidden)
-            }
-            _ => return,
-        };
-        self.denials.lock().note(who, (action, outcome), object);
-        self.to_note.notify_one();
-    }
-
-    /// Counts an attempt to access a tree in which the caller has no grant. The caller does not learn that
-    /// the tree exists, but the log records a denial.
-    pub fn note_closed(&self, token: TokenHash, tree: &str) {
-        let refused = Err::<(), _>(Failure::new(ErrorCode::Forbidden, "another's tree"));
-        self.note(token, (Action::Read, tree), &refused);
     }
 }
 
@@ -142,25 +118,6 @@ impl Core {
         let found = self.reader.query(Effort::Large, move |rows| audit(rows, &token, &wanted)).await;
         self.auditing.note(token, (Action::Administer, ""), &found);
         found
-    }
-
-    /// Writes the pending denials.
-    pub async fn note_denials(&self) -> Result<(), Failure> {
-        if self.auditing.denials.lock().is_empty() {
-            return Ok(());
-        }
-        let is_audited = self.does_since(SINCE).await?;
-        let denied = self.auditing.denials.lock().take();
-        if !is_audited {
-            return Ok(());
-        }
-        let op = Op::NoteDenials { denied: denied.clone(), kept_max: AUDIT_DENIALS_KEPT_MAX };
-        let noted = self.propose(op).await;
-        if noted.is_err() {
-            // The write may have succeeded, but a duplicate record is better than a missing one.
-            self.auditing.denials.lock().put_back(denied);
-        }
-        noted.map(drop)
     }
 
     /// Writes the pending denials at shutdown. It has a timeout because another filer may be the leader, or

@@ -14,14 +14,15 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
-use hay_namespace::apply::{Applied, Refusal, authenticate};
+use hay_namespace::apply::{Applied, Refusal};
+use hay_namespace::audit::Attempt;
 use hay_namespace::command::{
     Action, Caller, Change, ClientCommand, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
 };
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::limits::SESSION_TTL;
-use hay_namespace::permissions::query::{open, tree_named};
+use hay_namespace::permissions::query::tree_named;
 use hay_namespace::query::{self, Checked, Coming, ListQuery, Sums, WantedChunks, WhoIs};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::{Rows, RowsError};
@@ -115,20 +116,6 @@ impl ResolveItem {
         let caller = Caller { tree, ..self.caller };
         let (entry, chunks) = query::resolve(rows, caller, &self.path, self.chunks)?;
         Ok((entry, chunks, tree.filter(|_| self.tenant.is_some())))
-    }
-
-    /// Returns the named tree and path if the lookup gave `not_found` because the caller has no access to the
-    /// tree.
-    fn closed(&self, rows: &dyn Rows, resolved: &Resolved) -> Applied<Option<String>> {
-        let (Some(name), Err(Failure { code: ErrorCode::NotFound, .. })) = (&self.tenant, resolved) else {
-            return Ok(None);
-        };
-        match open(rows, &self.caller.token, name, &self.path) {
-            // An administrator can open every tree, so the tenant does not exist.
-            Err(Refusal::Failure(_)) if authenticate(rows, &self.caller.token)?.administrator => Ok(None),
-            Err(Refusal::Failure(_)) => Ok(Some(format!("tenant:{name}/{}", self.path))),
-            opened => opened.map(|_| None),
-        }
     }
 }
 
@@ -293,7 +280,7 @@ impl Core {
                 })
                 .await
         };
-        self.auditing.note(caller.token, (Deed::Write, &put.path), &checked);
+        self.auditing.note_in(caller, (Attempt::WRITE, &put.path), &checked);
         let checked = checked?;
         if let Some(answer) = checked.answered {
             self.group.settled().await?;
@@ -327,31 +314,20 @@ impl Core {
         self.group.read_barrier().await?;
         let items = Arc::new(items);
         let asked = items.clone();
-        let (resolved, closed) = self
+        let resolved: Vec<Resolved> = self
             .reader
             .query(Effort::Small, move |rows| {
-                let (mut all, mut closed) = (Vec::with_capacity(items.len()), Vec::new());
-                for item in items.iter() {
-                    let resolved = match item {
-                        Ok(item) => of_item(item.resolve(rows))?,
-                        Err(failure) => Err(failure.clone()),
-                    };
-                    if let Ok(item) = item
-                        && let Ok(Some(tree)) = of_item(item.closed(rows, &resolved))?
-                    {
-                        closed.push((item.caller.token, tree));
-                    }
-                    all.push(resolved);
-                }
-                Ok((all, closed))
+                let resolve = |item: &Result<ResolveItem, Failure>| match item {
+                    Ok(item) => of_item(item.resolve(rows)),
+                    Err(failure) => Ok(Err(failure.clone())),
+                };
+                items.iter().map(resolve).collect()
             })
             .await?;
-        for (token, tree) in closed {
-            self.auditing.note_closed(token, &tree);
-        }
         for (item, resolved) in asked.iter().zip(&resolved) {
-            if let Ok(item) = item {
-                self.auditing.note(item.caller.token, (Deed::Read, &item.path), resolved);
+            if let (Ok(item), Err(failure)) = (item, resolved) {
+                let at = (item.tenant.as_deref(), item.path.as_str());
+                Box::pin(self.note_lookup(item.caller, Attempt::READ, at, failure)).await;
             }
         }
         self.tell_reads(&asked, &resolved).await?;
@@ -428,8 +404,11 @@ impl Core {
         self.group.read_barrier().await?;
         let small = (1..=LIST_PAGE_INLINE_MAX).contains(&wanted.limit);
         let effort = if small { Effort::Small } else { Effort::Large };
+        let path = wanted.directory.clone();
         let found = self.reader.query(effort, move |rows| query::list(rows, caller, &wanted)).await;
-        self.auditing.note(caller.token, (Deed::Read, ""), &found);
+        if let Err(failure) = &found {
+            self.note_lookup(caller, Attempt::READ, (None, &path), failure).await;
+        }
         found
     }
 

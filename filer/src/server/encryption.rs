@@ -6,6 +6,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_namespace::across::are_there;
 use hay_namespace::apply::Refusal;
+use hay_namespace::audit::Attempt;
 use hay_namespace::chunking::{self, ChunkingAtPath};
 use hay_namespace::command::{Caller, NewContent, Op, Reply, TokenHash};
 use hay_namespace::encryption::query::{
@@ -111,7 +112,7 @@ impl Core {
         self.group.read_barrier().await?;
         let look = move |rows: &dyn Rows| query::at_path(rows, caller, &path);
         let found = self.reader.query(Effort::Small, look).await;
-        self.auditing.note(caller.token, (Deed::Administer, ""), &found);
+        self.auditing.note_in(caller, (Attempt::ADMINISTER, ""), &found);
         found
     }
 
@@ -120,7 +121,7 @@ impl Core {
         self.group.read_barrier().await?;
         let look = move |rows: &dyn Rows| chunking::at_path(rows, caller, &path);
         let found = self.reader.query(Effort::Small, look).await;
-        self.auditing.note(caller.token, (Deed::Administer, ""), &found);
+        self.auditing.note_in(caller, (Attempt::ADMINISTER, ""), &found);
         found
     }
 

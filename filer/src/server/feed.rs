@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_WAIT_STEP;
 use hay_namespace::apply::Refusal;
+use hay_namespace::audit::Attempt;
 use hay_namespace::command::{Caller, Op, Reply};
 use hay_namespace::feed::is_due;
 use hay_namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, rests_on};
@@ -100,7 +100,7 @@ impl Core {
             Ok((page, seen))
         };
         let found = self.reader.query(effort, look).await;
-        self.auditing.note(caller.token, (Deed::Read, ""), &found);
+        self.auditing.note_in(caller, (Attempt::READ, ""), &found);
         found
     }
 

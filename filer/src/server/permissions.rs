@@ -1,8 +1,8 @@
 //! Queries about permissions, links and shared namespaces.
 
-use hay_common::audit::Action as Deed;
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::TenantId;
+use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
 use hay_namespace::links::place_of;
 use hay_namespace::permissions::Grantee;
@@ -17,8 +17,9 @@ use crate::store::Effort;
 /// A permission query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
-    /// Resolves a tenant's name to its id, if the caller may see a path in its tree.
-    Open { tenant: String, path: String },
+    /// Resolves a tenant's name to its id, if the caller may see a path in its tree. A denial is audited as
+    /// `attempt`.
+    Open { tenant: String, path: String, attempt: Attempt },
     /// Checks whether a subject has a relation to the entry at a path.
     Check {
         path: String,
@@ -31,7 +32,7 @@ pub enum Asked {
     /// Resolves a path that passes through a link.
     Follow(String),
     /// Resolves a path that passes through the mount of a shared namespace.
-    Mounted(String),
+    Mounted(String, Attempt),
     /// Lists shared namespaces.
     Spaces(WhichSpaces),
 }
@@ -59,32 +60,32 @@ impl Core {
         self.group.read_barrier().await?;
         let effort =
             if matches!(asked, Asked::List(_) | Asked::Spaces(_)) { Effort::Large } else { Effort::Small };
-        let tree = match &asked {
-            Asked::Open { tenant, path } => Some(format!("tenant:{tenant}/{path}")),
-            Asked::Check { .. }
-            | Asked::List(_)
-            | Asked::Follow(_)
-            | Asked::Mounted(_)
-            | Asked::Spaces(_) => None,
+        let (attempt, tenant, path) = match &asked {
+            Asked::Open { tenant, path, attempt } => (*attempt, Some(tenant.clone()), path.clone()),
+            Asked::Mounted(path, attempt) => (*attempt, None, path.clone()),
+            Asked::Follow(path) => (Attempt::WRITE, None, path.clone()),
+            Asked::Check { path, .. } => (Attempt::READ, None, path.clone()),
+            Asked::List(WhichGrants::At(path)) => (Attempt::ADMINISTER, None, path.clone()),
+            Asked::List(WhichGrants::All(_)) => (Attempt::ADMINISTER, None, String::new()),
+            Asked::Spaces(_) => (Attempt::READ, None, String::new()),
         };
         let told = self
             .reader
             .query(effort, move |rows| match &asked {
-                Asked::Open { tenant, path } => open(rows, &caller.token, tenant, path).map(Told::Open),
+                Asked::Open { tenant, path, .. } => open(rows, &caller.token, tenant, path).map(Told::Open),
                 Asked::Check { path, relation, other } => {
                     check(rows, caller, path, *relation, other.as_ref()).map(Told::Check)
                 }
                 Asked::List(which) => list(rows, caller, which).map(Told::List),
-                Asked::Mounted(path) => mounted(rows, caller, path).map(Told::Mounted),
+                Asked::Mounted(path, _) => mounted(rows, caller, path).map(Told::Mounted),
                 Asked::Spaces(which) => spaces(rows, caller, which).map(Told::Spaces),
                 Asked::Follow(path) => {
                     place_of(rows, caller, path).map(|(tree, path)| Told::Follow(tree, path))
                 }
             })
             .await;
-        self.auditing.note(caller.token, (Deed::Read, tree.as_deref().unwrap_or_default()), &told);
-        if let (Some(tree), Err(Failure { code: ErrorCode::NotFound, .. })) = (tree, &told) {
-            self.auditing.note_closed(caller.token, &tree);
+        if let Err(failure) = &told {
+            self.note_lookup(caller, attempt, (tenant.as_deref(), &path), failure).await;
         }
         told
     }

@@ -1,8 +1,8 @@
 //! Lists shares between tenants and post-processes the replies to sharing commands.
 
-use hay_common::audit::Action as Deed;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ShareId;
+use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::shares::{ShareRow, SharingAnswer};
@@ -23,7 +23,7 @@ impl Core {
         self.group.read_barrier().await?;
         let look = move |rows: &dyn Rows| list(rows, caller, after, limit);
         let found = self.reader.query(Effort::Large, look).await;
-        self.auditing.note(caller.token, (Deed::Read, ""), &found);
+        self.auditing.note_in(caller, (Attempt::READ, ""), &found);
         found
     }
 }

@@ -1,8 +1,8 @@
 //! Queries about the state of resumable uploads.
 
-use hay_common::audit::Action as Deed;
 use hay_common::error::Failure;
 use hay_common::ids::{PrincipalId, UploadId};
+use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
 use hay_namespace::uploads::query::{ChunksPage, Found, Upload, chunks, find, list, list_all};
 
@@ -69,7 +69,7 @@ impl Core {
                 }
             })
             .await;
-        self.auditing.note(caller.token, (Deed::Read, ""), &told);
+        self.auditing.note_in(caller, (Attempt::READ, ""), &told);
         if let Ok(Told::One(Found::Done(_))) = &told {
             // The completion must be durable first, because the client may then delete its source data.
             self.group.settled().await?;

@@ -38,6 +38,7 @@ mod counts;
 #[cfg(test)]
 mod dedup;
 #[cfg(test)]
+mod denials;
 mod encryption;
 #[cfg(test)]
 mod feed;
@@ -56,6 +57,7 @@ mod http;
 #[cfg(test)]
 mod indistinguishable;
 #[cfg(test)]
+mod invitations;
 mod keys;
 #[cfg(test)]
 mod kill;

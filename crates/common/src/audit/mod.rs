@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use crate::ids::{EntryId, PrincipalId, TenantId};
 
-pub use denials::{Denials, Denied};
+pub use denials::Denied;
 pub use verify::{Fault, Noted, Verifier};
 
 /// The tenant id used for the cluster's own chains. Tenant ids are random, so no tenant has it.

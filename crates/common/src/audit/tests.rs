@@ -2,7 +2,6 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::*;
-use crate::limits::{AUDIT_DENIALS_MAX, AUDIT_DENIED_OBJECT_BYTES_MAX};
 
 const CHAIN: Chain = Chain { tenant: TenantId(Uuid::from_bytes([7; 16])), stream: Stream::Deeds };
 
@@ -205,37 +204,4 @@ proptest! {
         let last = write_anew(&mut records[at..], heads[at]);
         prop_assert_eq!(finds(&records, last), Some(noted));
     }
-
-    #[test]
-    fn a_flood_of_denials_is_a_few_records_that_count_all(asked in prop::collection::vec((0..500u32, 0..3u8), 0..2_000)) {
-        let mut denials = Denials::default();
-        for (who, what) in &asked {
-            let what = match what {
-                0 => (Action::Read, Outcome::Forbidden),
-                1 => (Action::Write, Outcome::Forbidden),
-                _ => (Action::Read, Outcome::Unauthenticated),
-            };
-            denials.note((what.1 == Outcome::Forbidden).then_some(*who), what, &"ü".repeat(4_000));
-        }
-        let counted = denials.take();
-        prop_assert!(denials.is_empty() && counted.len() <= AUDIT_DENIALS_MAX + 3);
-        prop_assert!(counted.iter().all(|denied| denied.object.len() == AUDIT_DENIED_OBJECT_BYTES_MAX));
-        let sum = |counted: &[Denied<u32>]| counted.iter().map(|denied| denied.count).sum::<u64>();
-        prop_assert_eq!(sum(&counted), asked.len() as u64);
-        // Counts that could not be written are not lost.
-        denials.note(Some(1), (Action::Read, Outcome::Forbidden), "");
-        denials.put_back(counted);
-        prop_assert_eq!(sum(&denials.take()), asked.len() as u64 + 1);
-    }
-}
-
-#[test]
-fn each_who_asks_is_counted_apart() {
-    let mut denials = Denials::default();
-    let forbidden = (Action::Administer, Outcome::Forbidden);
-    for (who, object) in [(2, "b"), (1, "a"), (2, "c")] {
-        denials.note(Some(who), forbidden, object);
-    }
-    let told: Vec<_> = denials.take().into_iter().map(|d| (d.who, d.count, d.object)).collect();
-    assert_eq!(told, [(Some(1), 1, "a".to_owned()), (Some(2), 2, "b".to_owned())]);
 }

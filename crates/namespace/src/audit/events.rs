@@ -4,6 +4,7 @@ use hay_common::audit::{Action, CLUSTER, Chain, Denied, Event, Outcome, Stream};
 use hay_common::date::rfc3339;
 use hay_common::ids::{BackupId, EntryId, TenantId};
 
+use super::denials::{Attempt, Denial, DenialLog, Target};
 use super::{CLOSED_MOUNTS_SINCE, GUEST_CHANGES_SINCE, GUESTS_SINCE, GuestRead, ReadBy, SINCE, record_some};
 use crate::apply::Context;
 use crate::chunking::SetChunking;
@@ -385,4 +386,57 @@ pub fn note_denials(
         record_some(context, (chain, event), kept_max)?;
     }
     Ok(Reply::Swept { done: denied.len() as u64, more: false })
+}
+
+/// Like [`note_denials`], but also for owners' logs. An owner sees the path in its own tree and the caller's
+/// ids. A caller sees the tree only as it addressed it.
+pub fn record_denials(
+    context: &mut Context<'_, '_>,
+    denials: &[Denial],
+    kept_max: u32,
+) -> Result<Reply, RowsError> {
+    for Denial { group, count, path } in denials {
+        let who = match &group.who {
+            Some(token) => context.read::<TokenRow>(&keys::token(token))?,
+            None => None,
+        };
+        let home = who.map(|who| who.tenant);
+        let mut details = Vec::from_iter((group.attempt == Attempt::Delete).then_some("delete"));
+        let (tenant, object, other) = match &group.log {
+            DenialLog::Owner(tree) => {
+                if home == Some(*tree) || !context.exists(&keys::tenant(*tree))? {
+                    continue;
+                }
+                (*tree, path.clone(), home)
+            }
+            DenialLog::Caller(target) => {
+                details.extend((*target == Target::Various).then_some("in various trees"));
+                (home.unwrap_or(CLUSTER), denied_object(context, target, path)?, None)
+            }
+        };
+        let event = Event {
+            principal: who.map(|who| who.principal),
+            detail: details.join(", "),
+            outcome: group.outcome,
+            count: *count,
+            other,
+            ..deed(group.attempt.action(), object)
+        };
+        record_some(context, (Chain { tenant, stream: Stream::Denials }, event), kept_max)?;
+    }
+    Ok(Reply::Swept { done: denials.len() as u64, more: false })
+}
+
+/// Returns a denied path as the caller would write it.
+fn denied_object(context: &Context<'_, '_>, target: &Target, path: &str) -> Result<String, RowsError> {
+    Ok(match target {
+        Target::Own => path.to_owned(),
+        Target::Named(name) => format!("tenant:{name}/{path}"),
+        Target::Opened(tree) => match context.read::<TenantRow>(&keys::tenant(*tree))? {
+            Some(row) if row.is_space() => format!("{}/{path}", row.name),
+            Some(row) => format!("tenant:{}/{path}", row.name),
+            None => format!("tenant:{tree}/{path}"),
+        },
+        Target::Various => String::new(),
+    })
 }

@@ -14,12 +14,16 @@ use super::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{AuditChainRow, AuditRow, Mark, Row, TenantRow};
 
+mod denials;
 mod events;
 pub mod query;
 
+pub use denials::{
+    Attempt, Denial, DenialGroup, DenialLog, OWNER_DENIALS_SINCE, PendingDenials, Target, denied_owner,
+};
 pub(super) use events::{
     asked_from, new_administrator, note_change, note_denials, note_read, note_reads, of_backup, of_change,
-    of_permit, of_share,
+    of_permit, of_share, record_denials,
 };
 
 /// First state-machine version with an audit log.

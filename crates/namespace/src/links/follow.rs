@@ -14,8 +14,9 @@ use crate::query::absent;
 use crate::rows::{Rows, RowsError};
 use crate::schema::keys;
 use crate::schema::links::LeadsTo;
+use crate::schema::spaces::mount_path;
 use crate::schema::values::{Attribute, EntryRow};
-use crate::spaces::is_space;
+use crate::spaces::{invited_at, is_space, not_joined};
 
 /// The resolved target of a path that contains a link.
 pub struct Place {
@@ -45,6 +46,21 @@ pub(crate) fn link_on(
         }
     }
     Ok(None)
+}
+
+/// Returns the tree and path to which the link in `path` leads, without checking access.
+pub(crate) fn destination_of(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &str,
+) -> Applied<Option<(TenantId, String)>> {
+    let link = link_on(&Tree::of(rows, tenant)?, tenant, EntryPath::parse(path)?)?;
+    Ok(link.map(|(at, to)| {
+        let below = path.get(at.len()..).unwrap_or_default();
+        let is_directory = to.path.is_empty() || to.path.ends_with('/');
+        let below = if is_directory { below.trim_start_matches('/') } else { "" };
+        (to.tenant, format!("{}{below}", to.path))
+    }))
 }
 
 /// # Errors
@@ -111,7 +127,15 @@ fn closed<T>(rows: &dyn Rows, visitor: &Visitor, (at, to): (&str, &LeadsTo), ref
     let is_there = rows.get(&keys::tenant(to.tenant))?.is_some();
     let there = entry_at(&Tree::of(rows, to.tenant)?, to.tenant, &to.path)?;
     let is_of_space = is_space(rows, to.tenant)?;
-    match is_there && there.is_some_and(|there| there.id == to.entry) {
+    let is_revoked = is_there && there.is_some_and(|there| there.id == to.entry);
+    if let Some(name) = invited_at(rows, visitor.who.tenant, at)?.filter(|name| at == mount_path(name)) {
+        let code = if is_revoked { ErrorCode::LinkRevoked } else { ErrorCode::LinkDangling };
+        let link = entry_at(&Tree::of(rows, visitor.who.tenant)?, visitor.who.tenant, at)?;
+        if link.is_some_and(|row| row.is_mount()) {
+            return refuse(code, not_joined(name));
+        }
+    }
+    match is_revoked {
         true if is_of_space => refuse(
             ErrorCode::LinkRevoked,
             format!(

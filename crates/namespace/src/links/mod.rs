@@ -26,6 +26,7 @@ use crate::schema::values::{Attribute, Content, TokenRow};
 
 mod follow;
 
+pub(crate) use follow::destination_of;
 pub use follow::place_of;
 pub(super) use follow::{follow, in_the_way, link_on, none_above, target_of};
 

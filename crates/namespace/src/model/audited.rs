@@ -5,7 +5,7 @@ use hay_common::audit::{Action as Deed, Chain, Denied, Fault, Outcome, Record, S
 
 use super::*;
 use crate::audit::query::{AuditQuery, audit as log_of};
-use crate::audit::{GuestRead, ReadBy, SINCE, is_due};
+use crate::audit::{Attempt, Denial, DenialGroup, DenialLog, GuestRead, ReadBy, SINCE, Target, is_due};
 use crate::limits::LOG_TIME_JUMP_MAX;
 
 const KEPT_MS: u64 = 600_000;
@@ -209,6 +209,20 @@ pub fn keeps_an_audit_log(engine: &mut dyn Engine) {
     );
     let of_guests = office.log().into_keys().filter(|chain| chain.stream == Stream::Guests).count();
     assert_eq!(of_guests, 1, "nobody is told of himself, nor are those who are gone");
+
+    // A denial in another tenant's tree appears in both logs, unless the owner is gone or is the caller.
+    let denial = |log| Denial {
+        group: DenialGroup { log, who: Some(TOKEN), attempt: Attempt::Delete, outcome: Outcome::Forbidden },
+        count: 2,
+        path: "a/b".to_owned(),
+    };
+    let owners = [other(2), other(1), tenant()].map(DenialLog::Owner);
+    let denials =
+        owners.into_iter().chain([DenialLog::Caller(Target::Opened(other(2)))]).map(denial).collect();
+    office.op(Op::RecordDenials { denials, kept_max: 100 });
+    assert_eq!(office.told(other(2), Stream::Denials).1, ["Write a/b Forbidden 2"]);
+    assert_eq!(office.told(tenant(), Stream::Denials).1, ["Write tenant:t2/a/b Forbidden 2"]);
+    assert_eq!(office.told(other(1), Stream::Denials), (0, vec![]));
 
     // The number of denial records is bounded, however many denials there are.
     for n in 1..=10 {

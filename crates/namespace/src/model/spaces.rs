@@ -120,6 +120,7 @@ pub fn tenants_use_a_space(engine: &mut dyn Engine) {
     assert_eq!(market.leads(1, "shared/c/a/b"), Ok(Some((of(SPACE), "a/b".to_owned()))));
     // An invitee has no access until it joins.
     assert_eq!((market.leads(2, "shared/c"), market.hears(2, SPACE)), (Ok(None), Err(ErrorCode::NotFound)));
+    assert_eq!(market.act(2, file("shared/c/early", 9)), Err(ErrorCode::Forbidden));
     for n in [2, 3] {
         market.act(n, join("c", 10 + u64::from(n))).unwrap();
     }

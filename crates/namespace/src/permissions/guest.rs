@@ -124,7 +124,7 @@ pub fn visit(rows: &dyn Rows, caller: impl Into<Caller>) -> Applied<Visitor> {
     };
     let guest_of = (!who.administrator).then_some(who.tenant);
     if guest_of.is_none() && rows.get(&keys::tenant(tree))?.is_none() {
-        return not_open();
+        return refuse(ErrorCode::NotFound, format!("there is no tenant {tree}"));
     }
     Ok(Visitor { who: TokenRow { tenant: tree, ..who }, guest_of })
 }
@@ -151,8 +151,16 @@ pub fn enter_for(rows: &dyn Rows, caller: impl Into<Caller>, need: Need<'_>) -> 
     Ok(visitor.who)
 }
 
+const NOT_OPEN: &str = "no tree of that tenant is open to this token";
+
 fn not_open<T>() -> Applied<T> {
-    refuse(ErrorCode::NotFound, "no tree of that tenant is open to this token")
+    refuse(ErrorCode::NotFound, NOT_OPEN)
+}
+
+/// Whether a failure is a denial that is reported as `not_found`, so that the caller does not learn what
+/// exists.
+pub fn is_hidden_denial(failure: &Failure) -> bool {
+    failure.code == ErrorCode::NotFound && failure.message == NOT_OPEN
 }
 
 impl Visitor {

@@ -36,7 +36,7 @@ mod somebody;
 
 pub(super) use groups::{forget_principal, join, leave, members, principal_in, subject_of};
 pub(super) use guest::is_open_to;
-pub use guest::{Need, Visitor, enter, enter_for, visit};
+pub use guest::{Need, Visitor, enter, enter_for, is_hidden_denial, visit};
 pub use sight::Sight;
 use somebody::Somebody;
 

@@ -23,7 +23,7 @@ use super::shares::{self, *};
 use super::tenants::access_key;
 use super::uploads::{Arrival, Place, UploadDoneRow, UploadRow};
 use super::values::*;
-use crate::audit::{GuestRead, ReadBy};
+use crate::audit::{Attempt, Denial, DenialGroup, DenialLog, GuestRead, ReadBy, Target};
 use crate::command::*;
 use crate::compose::{Compose, Original};
 use crate::links::CreateLink;
@@ -599,6 +599,21 @@ fn golden_audit_log() {
     };
     let note = Op::NoteDenials { denied: vec![denied], kept_max: 7 };
     check(of(note), &format!("0105150101{h}0802ac02016107"));
+    for (log, bytes) in [
+        (DenialLog::Caller(Target::Own), "0000".to_owned()),
+        (DenialLog::Caller(Target::Named("b".to_owned())), "00010162".to_owned()),
+        (DenialLog::Caller(Target::Opened(tenant())), format!("000210{T}")),
+        (DenialLog::Caller(Target::Various), "0003".to_owned()),
+        (DenialLog::Owner(tenant()), format!("0110{T}")),
+    ] {
+        for (attempt, tried) in [(Attempt::READ, "0008"), (Attempt::Delete, "01")] {
+            let group =
+                DenialGroup { log: log.clone(), who: Some(token), attempt, outcome: Outcome::Forbidden };
+            let denials = vec![Denial { group, count: 300, path: "a".to_owned() }];
+            let expected = format!("01051d01{bytes}01{h}{tried}02ac02016107");
+            check(of(Op::RecordDenials { denials, kept_max: 7 }), &expected);
+        }
+    }
     check(of(Op::ForgetAudit { kept_ms: 300, max: 2 }), "010516ac0202");
     let read =
         Op::NoteRead(GuestRead { tree: tenant(), path: "a".into(), entry: bits(EntryId::from_random) });

@@ -53,7 +53,11 @@ pub const FORMAT_VERSION: u32 = 2;
 /// - recursive deletes that never continue in another directory of the same name ([`crate::delete::SINCE`]);
 /// - a limit on the rows read to find a caller's groups and their grants;
 /// - a limit on a tenant's bytes that every engine can represent.
-pub const STATE_VERSION: u8 = 5;
+///
+/// Version 6 adds:
+/// - mount paths that an invitation reserves ([`crate::spaces::RESERVED_SINCE`]);
+/// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]).
+pub const STATE_VERSION: u8 = 6;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 

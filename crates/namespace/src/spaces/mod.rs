@@ -27,10 +27,13 @@ use crate::schema::spaces::{
 use crate::schema::values::{Answer, DeletedTenantRow, Mark, Row, TenantRow, TokenRow};
 
 mod grants;
+mod invitation;
 mod mount;
 pub mod query;
 
 pub(super) use grants::may_grant;
+pub use invitation::RESERVED_SINCE;
+pub(super) use invitation::{check_not_reserved, destination, invited_at, not_joined};
 pub use mount::mounted;
 pub(super) use mount::stays;
 

@@ -60,8 +60,18 @@ fn stand(
         }
         take_away(context, tenant, target.clone(), closed)?;
     }
+    let path = match free_name(context.batch, tenant, &target) {
+        Err(Refusal::Failure(Failure { code: code @ ErrorCode::AlreadyExists, .. })) => {
+            let text = format!(
+                "\"/{target}\" already exists in the tenant's own tree; as that tenant, move it away with \
+                 `hay mv /{target} /{target}.own`, then try again"
+            );
+            return refuse(code, text);
+        }
+        free => free?.to_owned(),
+    };
     let file = PutFile {
-        path: free_name(context.batch, tenant, &target)?.to_owned(),
+        path,
         condition: Condition::default(),
         content_type: None,
         user_metadata: Vec::new(),

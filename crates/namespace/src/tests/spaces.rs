@@ -481,7 +481,8 @@ fn random_spaces_agree_with_a_reference() {
                 }
                 8 if step % 4 == 0 => (end(name), owns),
                 8 => (delete(&path, false), !is_free || is_closed),
-                9 => (file(&path, step), !is_closed && !own.is_some_and(|(_, joined)| joined)),
+                // An invitation reserves the path only while it is free.
+                9 => (file(&path, step), !is_closed && own.is_none_or(|(_, joined)| !joined && !is_free)),
                 _ => {
                     if let Some(space) = known.get_mut(name) {
                         let (id, may) =

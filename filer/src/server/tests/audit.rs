@@ -2,8 +2,8 @@
 
 use hay_common::audit::{Action as Deed, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
-use hay_namespace::audit::ReadBy;
 use hay_namespace::audit::query::AuditQuery;
+use hay_namespace::audit::{Attempt, ReadBy};
 use hay_namespace::charging::report::Period;
 use hay_namespace::charging::shared::SharedQuery;
 use hay_namespace::command::{Caller, Change};
@@ -110,6 +110,13 @@ async fn who_looks_for_files_in_a_tree_that_is_closed_to_him_is_in_the_log() {
         let found = filer.resolve_batch(asked).await.unwrap().into_inner();
         assert_eq!(code(&found.items[0].failure), Some("not_found"), "he is told what everybody is");
     }
+    let path = "secret".to_owned();
+    let open = permissions::Asked::Open { tenant: "nobody".to_owned(), path, attempt: Attempt::READ };
+    let gone = Caller { token: TOKEN, tree: Some(TenantId::from_random(80)) };
+    for (caller, asked) in [(Caller::from(&TOKEN), open), (gone, permissions::Asked::Follow("a".to_owned()))]
+    {
+        assert_eq!(filer.core.permissions(caller, asked).await.unwrap_err().code, ErrorCode::NotFound);
+    }
     let told = eventually("it is written down", async || {
         filer.core.note_denials().await.unwrap();
         let told = records(&filer, Chain { tenant, stream: Stream::Denials }).await;
@@ -118,8 +125,11 @@ async fn who_looks_for_files_in_a_tree_that_is_closed_to_him_is_in_the_log() {
     .await;
     let told: Vec<_> = told.iter().map(|record| (&*record.event.object, record.event.outcome)).collect();
     assert_eq!(told, [("tenant:default/secret", Outcome::Forbidden)]);
+    // The administrator's tenant sees only the attempt on its own tree.
     let own = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
-    assert!(records(&filer, Chain { tenant: own, stream: Stream::Denials }).await.is_empty());
+    let told = records(&filer, Chain { tenant: own, stream: Stream::Denials }).await;
+    let told: Vec<_> = told.iter().map(|record| (&*record.event.object, record.event.other)).collect();
+    assert_eq!(told, [("secret", Some(tenant))]);
     filer.shutdown().await.unwrap();
 }
 
@@ -149,14 +159,14 @@ async fn every_question_that_is_refused_is_counted_once() {
     let counted = eventually("all are counted", async || {
         core.note_denials().await.unwrap();
         let told = records(&filer, Chain { tenant: CLUSTER, stream: Stream::Denials }).await;
-        let counted = [Deed::Administer, Deed::Read].map(|action| -> u64 {
+        let counted = [Deed::Administer, Deed::Read, Deed::Write].map(|action| -> u64 {
             let of_it = told.iter().filter(|record| record.event.action == action);
             of_it.map(|record| record.event.count).sum()
         });
         (counted.iter().sum::<u64>() >= refused.len() as u64).then_some(counted)
     })
     .await;
-    assert_eq!(counted, [4, 5]);
+    assert_eq!(counted, [4, 4, 1]);
     filer.shutdown().await.unwrap();
 }
 

@@ -1,0 +1,178 @@
+//! Counts denied requests in bounded memory, so that a flood produces a few audit records.
+//!
+//! A denial in another tenant's tree is counted twice, independently. The caller's log groups by the tenant
+//! name as the caller wrote it, so it does not reveal which tenants exist. The owner's log groups by the
+//! tenant's id, so a caller cannot hide from it by first trying many invented names.
+
+use std::collections::BTreeMap;
+
+use hay_common::audit::{Action, Denied, Outcome};
+use hay_common::ids::TenantId;
+use serde::{Deserialize, Serialize};
+
+use crate::apply::{Applied, authenticate};
+use crate::command::{Caller, TokenHash};
+use crate::links::destination_of;
+use crate::permissions::query::tree_named;
+use crate::rows::Rows;
+use crate::schema::grants::NOBODYS;
+
+const AUDIT_DENIAL_GROUPS_MAX: usize = 128;
+const AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX: usize = 16;
+const AUDIT_DENIAL_OWNER_GROUPS_MAX: usize = 512;
+const AUDIT_DENIED_OBJECT_BYTES_MAX: usize = 128;
+
+/// First state-machine version that records denials in the log of the tree's owner too.
+pub const OWNER_DENIALS_SINCE: u8 = 6;
+
+/// What a denied request tried to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Attempt {
+    Action(Action),
+    /// Recorded as a write with the detail `delete`, since a completed delete is recorded as a write too.
+    Delete,
+}
+
+impl Attempt {
+    pub const READ: Self = Self::Action(Action::Read);
+    pub const WRITE: Self = Self::Action(Action::Write);
+    pub const ADMINISTER: Self = Self::Action(Action::Administer);
+
+    pub(super) fn action(self) -> Action {
+        match self {
+            Self::Action(action) => action,
+            Self::Delete => Action::Write,
+        }
+    }
+}
+
+/// The tree in which a request was denied, as the caller addressed it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Target {
+    /// The caller's own tree, or none.
+    Own,
+    /// A tenant name, which need not exist.
+    Named(String),
+    /// A tenant or shared namespace that the caller had already opened.
+    Opened(TenantId),
+    /// Any trees. Used once there are too many groups.
+    Various,
+}
+
+/// The log that receives a record.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DenialLog {
+    /// The log of the caller's tenant, or of the cluster if the caller is unknown.
+    Caller(Target),
+    /// The log of the tenant or shared namespace that owns the tree.
+    Owner(TenantId),
+}
+
+/// The properties that the denials of one record share.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DenialGroup {
+    pub log: DenialLog,
+    /// `None` if the caller is unknown, or if there are too many groups.
+    pub who: Option<TokenHash>,
+    pub attempt: Attempt,
+    pub outcome: Outcome,
+}
+
+/// The denials of one record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Denial {
+    pub group: DenialGroup,
+    pub count: u64,
+    /// The first request's path within the tree, or its other object. Truncated if it is long.
+    pub path: String,
+}
+
+impl Denial {
+    /// Converts to the form used before [`OWNER_DENIALS_SINCE`], which has no records for owners.
+    pub fn to_legacy(&self) -> Option<Denied<TokenHash>> {
+        let DenialGroup { log: DenialLog::Caller(target), who, attempt, outcome } = &self.group else {
+            return None;
+        };
+        let object = match target {
+            Target::Named(name) => format!("tenant:{name}/{}", self.path),
+            Target::Opened(id) => format!("tenant:{id}/{}", self.path),
+            Target::Own => self.path.clone(),
+            Target::Various => String::new(),
+        };
+        Some(Denied { who: *who, action: attempt.action(), outcome: *outcome, count: self.count, object })
+    }
+}
+
+/// The denials that have not been written yet.
+#[derive(Debug, Default)]
+pub struct PendingDenials(BTreeMap<DenialGroup, (u64, String)>);
+
+impl PendingDenials {
+    /// Adds `count` denials. Beyond the limits, they join a coarser group.
+    pub fn add(&mut self, mut group: DenialGroup, count: u64, path: &str) {
+        if let DenialLog::Caller(Target::Named(name)) = &mut group.log {
+            name.truncate(name.floor_char_boundary(AUDIT_DENIED_OBJECT_BYTES_MAX));
+        }
+        let group = if self.0.contains_key(&group) { Some(group) } else { self.within_limits(group) };
+        let Some(group) = group else { return };
+        let path = path.get(..path.floor_char_boundary(AUDIT_DENIED_OBJECT_BYTES_MAX)).unwrap_or_default();
+        self.0.entry(group).or_insert_with(|| (0, path.to_owned())).0 += count;
+    }
+
+    /// Returns the group under which a new one is counted. Only a group for an owner's log can be dropped;
+    /// its denials are still counted for the caller.
+    fn within_limits(&self, mut group: DenialGroup) -> Option<DenialGroup> {
+        let is_for_owner = |group: &DenialGroup| matches!(group.log, DenialLog::Owner(_));
+        let same_kind = || self.0.keys().filter(|other| is_for_owner(other) == is_for_owner(&group));
+        let total = same_kind().count();
+        if is_for_owner(&group) {
+            let of_owner = same_kind().filter(|other| other.log == group.log).count();
+            if of_owner >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX || total >= AUDIT_DENIAL_GROUPS_MAX {
+                group.who = None;
+            }
+            return (total < AUDIT_DENIAL_OWNER_GROUPS_MAX || self.0.contains_key(&group)).then_some(group);
+        }
+        let of_caller = same_kind().filter(|other| other.who == group.who).count();
+        let is_full = total >= AUDIT_DENIAL_GROUPS_MAX;
+        if (is_full || of_caller >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX)
+            && group.log != DenialLog::Caller(Target::Own)
+        {
+            group.log = DenialLog::Caller(Target::Various);
+        }
+        if is_full && !self.0.contains_key(&group) {
+            group.who = None;
+        }
+        Some(group)
+    }
+
+    /// Removes and returns all counts.
+    pub fn take(&mut self) -> Vec<Denial> {
+        let counted = std::mem::take(&mut self.0).into_iter();
+        counted.map(|(group, (count, path))| Denial { group, count, path }).collect()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Returns the other tenant or shared namespace that a denied request addressed, and the path in its tree.
+/// `tenant` is the name that the request gave, if any. With `through_link`, the denial was at a link's target.
+///
+/// # Errors
+/// Those of [`tree_named`].
+pub fn denied_owner(
+    rows: &dyn Rows,
+    caller: Caller,
+    (tenant, path): (Option<&str>, &str),
+    through_link: bool,
+) -> Applied<Option<(TenantId, String)>> {
+    let home = authenticate(rows, &caller.token)?.tenant;
+    let tree = match tenant {
+        Some(name) => tree_named(rows, &caller.token, name)?,
+        None => caller.tree,
+    };
+    let tree = tree.unwrap_or(home);
+    let found = if through_link { destination_of(rows, tree, path)? } else { Some((tree, path.to_owned())) };
+    Ok(found.filter(|(owner, _)| ![home, NOBODYS].contains(owner)))
+}

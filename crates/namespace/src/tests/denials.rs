@@ -1,0 +1,79 @@
+//! Tests of how denials are grouped under a flood.
+
+use hay_common::audit::Outcome;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::audit::{Attempt, Denial, DenialGroup, DenialLog, PendingDenials, Target};
+use crate::limits::{
+    AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
+    AUDIT_DENIED_OBJECT_BYTES_MAX,
+};
+use crate::model::market::{of, token};
+
+fn group(log: DenialLog, who: u8, attempt: Attempt) -> DenialGroup {
+    DenialGroup { log, who: Some(token(who)), attempt, outcome: Outcome::Forbidden }
+}
+
+fn named(name: impl Into<String>) -> DenialLog {
+    DenialLog::Caller(Target::Named(name.into()))
+}
+
+fn is_for_caller(denial: &Denial) -> bool {
+    matches!(denial.group.log, DenialLog::Caller(_))
+}
+
+#[test]
+fn one_flooding_caller_hides_neither_itself_nor_others() {
+    let mut pending = PendingDenials::default();
+    for n in 0..1_000 {
+        pending.add(group(named(format!("guess-{n}")), 1, Attempt::READ), 1, "f");
+    }
+    let (seen_by_owner, other) =
+        (group(DenialLog::Owner(of(3)), 1, Attempt::READ), group(named("t3"), 2, Attempt::READ));
+    pending.add(seen_by_owner.clone(), 1, "f");
+    pending.add(other.clone(), 1, "f");
+    let taken = pending.take();
+    let count = |group: &DenialGroup| taken.iter().find(|one| one.group == *group).map(|one| one.count);
+    assert_eq!((count(&seen_by_owner), count(&other)), (Some(1), Some(1)));
+    let rest = group(DenialLog::Caller(Target::Various), 1, Attempt::READ);
+    assert_eq!(count(&rest), Some(1_000 - AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX as u64));
+}
+
+#[test]
+fn many_callers_add_few_records_to_one_owners_log() {
+    let mut pending = PendingDenials::default();
+    for who in 1..=100 {
+        pending.add(group(DenialLog::Owner(of(3)), who, Attempt::WRITE), 1, "f");
+    }
+    let taken = pending.take();
+    assert_eq!(taken.len(), AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX + 1);
+    assert_eq!(taken.iter().map(|one| one.count).sum::<u64>(), 100);
+}
+
+#[test]
+fn a_random_flood_is_bounded_and_the_callers_records_do_not_depend_on_which_tenants_exist() {
+    const ATTEMPTS: [Attempt; 3] = [Attempt::READ, Attempt::WRITE, Attempt::Delete];
+    for seed in 0..8 {
+        println!("seed {seed}");
+        let mut rng = StdRng::seed_from_u64(seed);
+        let (mut existing, mut invented) = (PendingDenials::default(), PendingDenials::default());
+        let (callers, long) = (rng.random_range(1..100), "ü".repeat(200));
+        for _ in 0..2_000 {
+            let (who, attempt) = (rng.random_range(1..=callers), ATTEMPTS[rng.random_range(0..3)]);
+            let tree = rng.random_range(1..=250);
+            existing.add(group(DenialLog::Owner(of(tree)), who, attempt), 1, &long);
+            for pending in [&mut existing, &mut invented] {
+                pending.add(group(named(format!("{tree:03}{long}")), who, attempt), 1, &long);
+            }
+        }
+        let (callers, owners): (Vec<_>, Vec<_>) = existing.take().into_iter().partition(is_for_caller);
+        assert!(existing.is_empty());
+        assert_eq!(callers, invented.take());
+        assert_eq!(callers.iter().map(|one| one.count).sum::<u64>(), 2_000);
+        assert!(callers.len() <= AUDIT_DENIAL_GROUPS_MAX + ATTEMPTS.len());
+        assert!(owners.len() <= AUDIT_DENIAL_OWNER_GROUPS_MAX);
+        assert!(callers.iter().chain(&owners).all(|one| one.path.len() == AUDIT_DENIED_OBJECT_BYTES_MAX));
+    }
+}
