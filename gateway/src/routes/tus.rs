@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hay_client::filer::{Attributes, CameOfIt, FoundUpload, JoinUploads, Upload};
+use hay_client::filer::{Attributes, CameOfIt, FoundUpload, Intent, JoinUploads, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::FILE_BYTES_MAX;
@@ -206,7 +206,7 @@ async fn wanted(
     let (path, caller) = match find(&["path", "filename", "name"]) {
         _ if concat == "partial" => (None, caller),
         Some(path) => {
-            let (path, caller) = tree::open(app, caller, TreePath::of_json(path)?).await?;
+            let (path, caller) = tree::open_for(app, caller, TreePath::of_json(path)?, Intent::Write).await?;
             if path.is_directory() {
                 return Err(bad("a path that ends in a slash names a directory, which has no bytes").into());
             }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::{Attributes, CameOfIt, FoundUpload, Idempotency, NewIds, NewUpload, PutFile, Upload};
+use hay_client::filer::{
+    Attributes, CameOfIt, FoundUpload, Idempotency, Intent, NewIds, NewUpload, PutFile, Upload,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, PrincipalId, UploadId};
 use hay_common::limits::{
@@ -249,7 +251,7 @@ async fn init(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, 
     if wanted.total_size.is_some_and(|size| size > FILE_BYTES_MAX) {
         return Err(Refusal::new(ErrorCode::TooLarge, format!("a file may have {FILE_BYTES_MAX} bytes")));
     }
-    let (path, caller) = tree::open(app, caller, TreePath::of_json(&wanted.path)?).await?;
+    let (path, caller) = tree::open_for(app, caller, TreePath::of_json(&wanted.path)?, Intent::Write).await?;
     if path.is_directory() {
         return Err(bad("a path that ends in a slash names a directory, which has no bytes").into());
     }
