@@ -108,6 +108,16 @@ pub const AUDIT_PERMISSIONS_KEPT_MAX: u32 = 100_000;
 pub const AUDIT_SHARES_KEPT_MAX: u32 = 100_000;
 /// Records kept per tenant for cross-tenant reads, and separately for cross-tenant writes.
 pub const AUDIT_GUESTS_KEPT_MAX: u32 = 100_000;
+/// Groups of pending denials for callers' logs, and again for owners' logs. Further groups omit the caller.
+pub const AUDIT_DENIAL_GROUPS_MAX: usize = 128;
+/// Groups of pending denials for one caller, beyond which they omit the tree, and for one owner, beyond which
+/// they omit the caller.
+pub const AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX: usize = 16;
+/// Groups of pending denials for owners' logs, including those without a caller. Further denials appear only
+/// in the callers' logs.
+pub const AUDIT_DENIAL_OWNER_GROUPS_MAX: usize = 512;
+/// Length to which the path and tenant name of a denied request are truncated, since the caller chooses them.
+pub const AUDIT_DENIED_OBJECT_BYTES_MAX: usize = 128;
 /// Audit records scanned for one page, whether or not they match the filter.
 pub const AUDIT_SCANNED_MAX: usize = 10_000;
 

@@ -12,15 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{Applied, authenticate};
 use crate::command::{Caller, TokenHash};
+use crate::limits::{
+    AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
+    AUDIT_DENIED_OBJECT_BYTES_MAX,
+};
 use crate::links::destination_of;
 use crate::permissions::query::tree_named;
 use crate::rows::Rows;
 use crate::schema::grants::NOBODYS;
-
-const AUDIT_DENIAL_GROUPS_MAX: usize = 128;
-const AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX: usize = 16;
-const AUDIT_DENIAL_OWNER_GROUPS_MAX: usize = 512;
-const AUDIT_DENIED_OBJECT_BYTES_MAX: usize = 128;
 
 /// First state-machine version that records denials in the log of the tree's owner too.
 pub const OWNER_DENIALS_SINCE: u8 = 6;
