@@ -20,6 +20,7 @@ need cmake command -v cmake
 need libclang-dev ls -d /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/llvm-*/lib/clang/*/include
 if [ "$mode" = tests ]; then
     need curl command -v curl
+    need nginx test -x /usr/sbin/nginx
     need shellcheck command -v shellcheck
     # Tests of a full disk create a small file system.
     need e2fsprogs test -x /sbin/mkfs.ext4
@@ -42,6 +43,10 @@ if [ -n "$packages" ]; then
         common=/etc/postgresql-common
         install="mkdir -p $common && { [ -e $common/createcluster.conf ] || echo create_main_cluster = false >$common/createcluster.conf; } && $install -o Dpkg::Options::=--force-confold"
         ;;
+    esac
+    case "$packages" in
+    # The package starts a web server. The tests need only its program.
+    *nginx*) install="$install && update-rc.d nginx disable && invoke-rc.d nginx stop" ;;
     esac
     if [ "$(id -u)" != 0 ]; then
         echo "Missing packages:$packages. Install them with:" >&2
