@@ -130,7 +130,7 @@ impl<'a> Bench<'a> {
             seed,
             directory,
             peer,
-            floor_dir: floor_dir(args.floor_dir.as_deref(), target, context.out),
+            floor_dir: floor_dir((args.floor_dir.as_deref(), "--floor-dir"), target, context.out),
             cpus,
             client_threads: args.client_threads.map_or((cpus / 2).max(1), NonZeroUsize::get),
         })
@@ -452,8 +452,9 @@ pub(super) fn address_at(server: &str) -> Result<SocketAddr, Stop> {
     addresses.next().ok_or_else(unusable)
 }
 
-/// Returns `named`, or else the directory of the credentials file, which holds the server's data.
-pub(super) fn floor_dir(named: Option<&Path>, target: &Target, out: Output) -> PathBuf {
+/// Returns `named`, or else the directory of the credentials file, which holds the server's data. `flag`
+/// is the option that sets `named`.
+pub(super) fn floor_dir((named, flag): (Option<&Path>, &str), target: &Target, out: Output) -> PathBuf {
     if let Some(dir) = named {
         return dir.to_owned();
     }
@@ -461,9 +462,9 @@ pub(super) fn floor_dir(named: Option<&Path>, target: &Target, out: Output) -> P
     match beside.filter(|dir| !dir.as_os_str().is_empty()) {
         Some(dir) => dir.to_owned(),
         None => {
-            out.note(
-                "hay: the sync floor runs in the current directory; --floor-dir names the server's disk",
-            );
+            out.note(format_args!(
+                "hay: the sync floor runs in the current directory; {flag} names the server's disk"
+            ));
             PathBuf::from(".")
         }
     }

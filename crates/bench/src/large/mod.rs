@@ -112,7 +112,7 @@ impl<'a> Large<'a> {
             return Err(Stop::usage(format!("{} bytes are too few for {most} connections", args.size)));
         }
         let (target, random) = (context.client.target(), context.client.random());
-        let dir = floor_dir(args.dir.as_deref(), target, context.out);
+        let dir = floor_dir((args.dir.as_deref(), "--dir"), target, context.out);
         has_room(args, &dir, context)?;
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let seed = random.u64();
