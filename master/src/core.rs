@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Epoch, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
-use hay_common::model::Durability;
+use hay_common::model::{Durability, VolumeState};
 use hay_common::tiers::Tier;
 use hay_consensus::{Group, GroupConfig, GroupDeps};
 use hay_proto::rpc::credential::ClusterKey;
@@ -28,7 +28,7 @@ use crate::plan::{
     Cancelled, Irreparable, Lacking, Policy, Repair, Selection, View, covers_all, differing,
     select_with_fallback, shortage,
 };
-use crate::state::{Command, Configuration, Outcome, Part, State, Volume};
+use crate::state::{Command, Configuration, Member, Outcome, Part, State, Volume};
 
 /// Starts masters.
 pub struct Master;
@@ -133,6 +133,9 @@ fn assemble(config: &MasterConfig, deps: MasterDeps, shared: SharedState, group:
 
 /// The problem text shown for each replica of a mixed volume.
 const MIXED: &str = "it may hold what no other has: it stays until all hold the same";
+
+/// The problem text shown for a replica that its server does not report.
+const MISSING: &str = "the server has lost this volume or cannot open it; see its log";
 
 /// Describes a replica's problem for operators, if it has one.
 fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
@@ -378,7 +381,7 @@ impl MasterCore {
         if page.version == 0 { Err(MapError::Nothing) } else { Ok(page) }
     }
 
-    /// Returns a page of the sealed volumes that are under-replicated or divergent, in id order. A `limit` of
+    /// Returns a page of the under-replicated, unreadable or divergent volumes, in id order. A `limit` of
     /// 0 selects the default page size.
     ///
     /// # Errors
@@ -481,6 +484,10 @@ impl MasterCore {
         let view = self.view(state, live);
         let differing = differing(&view, id, volume);
         let is_mixed = state.mixed.contains(&id);
+        let is_missing = |member: &Member| {
+            let is_expected = volume.state != VolumeState::Creating && member.part == Part::Replica;
+            is_expected && live.speaks(member.node, now) && !live.holds(member.node, id)
+        };
         let members = volume.members.iter().map(|member| MemberInfo {
             node: member.node,
             address: state.nodes.get(&member.node).map(|node| node.address.clone()).unwrap_or_default(),
@@ -493,6 +500,7 @@ impl MasterCore {
             problem: live
                 .report(member.node, id, now)
                 .and_then(|report| problem(report, volume))
+                .or_else(|| is_missing(member).then(|| MISSING.to_owned()))
                 .or_else(|| is_mixed.then(|| MIXED.to_owned())),
             damaged: live.report(member.node, id, now).map_or(0, |report| report.damaged),
             scrubbed_ms: live.report(member.node, id, now).map_or(0, |report| report.scrubbed_ms),

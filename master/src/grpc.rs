@@ -539,6 +539,8 @@ fn wire_status(status: ClusterStatus) -> v1::ClusterStatusReply {
         volumes_lacking: u32::try_from(status.survey.lacking).unwrap_or(u32::MAX),
         lacking: status.survey.lacking_first.into_iter().map(|id| id.0).collect(),
         warnings: status.warnings,
+        degraded: status.degraded,
+        unmapped_data: status.unmapped_data,
     }
 }
 

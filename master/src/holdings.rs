@@ -38,6 +38,11 @@ impl VolumeReport {
         self.read_only_reason.is_some() || self.damaged > 0
     }
 
+    /// Whether live needles are corrupt. `damaged` also counts the superblock, which reads do not need.
+    pub fn has_corrupt_needles(&self) -> bool {
+        self.damaged > u32::from(self.first_damaged == 0)
+    }
+
     /// Whether the replica is healthy and empty.
     pub fn is_blank(&self) -> bool {
         self.needles == 0 && self.is_well()
@@ -82,7 +87,8 @@ impl Holdings {
         self.highest = self.highest.max(id);
         let is_own_fault = report.failed_replica.is_none_or(|failed| failed == self.node);
         let has_failed = report.read_only_reason.is_some() && is_own_fault && !report.filling;
-        let (is_well, names) = (report.is_well(), report.names);
+        let health = |report: &VolumeReport| (report.is_well(), report.has_corrupt_needles(), report.names);
+        let now = health(&report);
         enter(&mut self.failed, id, has_failed);
         enter(&mut self.blank, id, report.is_blank());
         if let Some(earlier) = self.earlier.get(&id).filter(|earlier| report.is_cut_short(earlier))
@@ -97,7 +103,7 @@ impl Holdings {
         self.digest = self.digest.wrapping_add(report.digest());
         let before = self.volumes.insert(id, report);
         self.digest = self.digest.wrapping_sub(before.as_ref().map_or(0, VolumeReport::digest));
-        before.is_none_or(|before| before.is_well() != is_well || before.names != names)
+        before.is_none_or(|before| health(&before) != now)
     }
 
     /// Removes a volume and returns whether it was present.

@@ -134,4 +134,8 @@ pub struct ClusterStatus {
     pub survey: Survey,
     /// Human-readable warnings for operators.
     pub warnings: Vec<String>,
+    /// Some stored data is unreadable. `warnings` gives the causes.
+    pub degraded: bool,
+    /// Volume servers hold needles in volumes that are not in the map.
+    pub unmapped_data: bool,
 }

@@ -3,6 +3,7 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::HEARTBEAT_GONE;
 use hay_common::model::VolumeState;
+use hay_common::units::counted;
 use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
 
@@ -96,7 +97,11 @@ impl MasterCore {
         }
         let all = u32::try_from(state.volumes.len()).unwrap_or(u32::MAX);
         let survey = lacking.map(|lacking| survey(&view, &lacking)).unwrap_or_default();
+        let unmapped_data = !servers_unknown && has_unmapped_data(&view);
+        let degraded = survey.unreadable > 0 || unmapped_data || !servers_unknown && cold_tier_fails(&view);
         ClusterStatus {
+            degraded,
+            unmapped_data,
             cluster: self.key.cluster(),
             nodes: nodes.collect(),
             volumes: (creating, writable, all - creating - writable),
@@ -138,13 +143,19 @@ impl MasterCore {
     /// catch-up repair. Otherwise returns `None`.
     pub(crate) fn measure(&self) -> Option<Vec<VolumeId>> {
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
-        let lacking = self.lacking(&state, &mut live);
+        let mut lacking = self.lacking(&state, &mut live);
         let view = self.view(&state, &live);
         if !lacking.is_through(&view) {
             return None;
         }
         let seen = survey(&view, &lacking);
         tell(seen.lacking as f64, seen.differing as f64);
+        if std::mem::replace(&mut lacking.unreadable_logged, seen.unreadable) != seen.unreadable {
+            match seen.unreadable {
+                0 => tracing::info!("all volumes are readable again"),
+                count => tracing::error!(count, first = listed(&seen), "volumes are unreadable"),
+            }
+        }
         Some(lacking.uneven(&view))
     }
 
@@ -245,6 +256,7 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
         )
     });
     let first = [
+        (survey.unreadable > 0).then(|| unreadable(survey)),
         (!unknown.is_empty()).then(|| never_made(&unknown)),
         problem.map(|problem| format!("the leading master: {problem}")),
         one_copy(replicas, servers_in_use(view).saturating_sub(view.live.extra_directories())),
@@ -266,6 +278,36 @@ fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: 
         .chain(in_bucket)
         .chain(strays.iter().map(|strays| left_over(view, strays)))
         .collect()
+}
+
+/// Whether a server holds needles in a volume that is not in the map.
+fn has_unmapped_data(view: &View<'_>) -> bool {
+    let has_needles = |id: VolumeId| {
+        view.live.nodes().any(|(_, known)| known.volumes.get(id).is_some_and(|report| report.needles > 0))
+    };
+    unknown(view).into_iter().any(has_needles)
+}
+
+/// Whether the cold tier holds volumes, and its bucket fails or has lost objects.
+fn cold_tier_fails(view: &View<'_>) -> bool {
+    let is_used = |node: NodeId| view.state.is_bucket_server(node) && view.state.held_count(node) > 0;
+    view.live.nodes().any(|(node, _)| is_used(node)) && !bucket_problems(view).is_empty()
+}
+
+/// The ids of the first unreadable volumes.
+fn listed(survey: &Survey) -> String {
+    let first: Vec<String> = survey.unreadable_first.iter().map(ToString::to_string).collect();
+    let more = if survey.unreadable > first.len() { ", …" } else { "" };
+    format!("{}{more}", first.join(", "))
+}
+
+fn unreadable(survey: &Survey) -> String {
+    format!(
+        "no intact replica is available for {}: {}. Files stored there may be unreadable. `hay volume show ID` gives the \
+         cause; bring back the missing servers or disks. `hay fsck --cluster` lists the affected contents",
+        counted(survey.unreadable as u64, "volume", "volumes"),
+        listed(survey)
+    )
 }
 
 /// The warning about mixed volumes. Lists them, and any absent members that they are waiting for.

@@ -173,7 +173,10 @@ impl<'a> Planner<'a> {
         let volume = view.state.volumes.get(&id).ok_or(Irreparable::Unknown)?;
         match volume.state {
             VolumeState::Creating => return Err(Irreparable::NotOpened),
-            VolumeState::Writable => return Err(Irreparable::NotSealed),
+            VolumeState::Writable if copies(view, id, volume).iter().any(Copy::is_there) => {
+                return Err(Irreparable::NotSealed);
+            }
+            VolumeState::Writable => return Err(Irreparable::NoSource),
             VolumeState::Sealed => {}
         }
         let copies = copies(view, id, volume);

@@ -17,7 +17,11 @@ use crate::state::{Part, Spread, Volume};
 /// Summary of the volumes that need attention.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// Number of under-replicated sealed volumes.
+    /// Number of volumes, sealed or not, that have no intact replica on a live server.
+    pub unreadable: usize,
+    /// Their ids, up to `STATUS_VOLUMES_MAX`.
+    pub unreadable_first: Vec<VolumeId>,
+    /// Number of under-replicated sealed volumes, and of unreadable ones.
     pub lacking: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
     pub lacking_first: Vec<VolumeId>,
@@ -37,6 +41,8 @@ pub fn survey(view: &View<'_>, lacking: &Lacking) -> Survey {
         there.is_some_and(|there| there.crowd(spread.places, spread.servers))
     };
     Survey {
+        unreadable: lacking.unreadable.len(),
+        unreadable_first: lacking.unreadable.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
         lacking: lacking.volumes.len(),
         lacking_first: lacking.volumes.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
         crowded: view.state.spreads().filter(|(spread, _)| crowd(spread)).map(|(_, count)| count).sum(),
@@ -45,10 +51,14 @@ pub fn survey(view: &View<'_>, lacking: &Lacking) -> Survey {
     }
 }
 
-/// Incrementally maintained sets of the under-replicated and divergent sealed volumes.
+/// Incrementally maintained sets of the under-replicated, unreadable and divergent volumes.
 #[derive(Debug, Default)]
 pub struct Lacking {
     volumes: BTreeSet<VolumeId>,
+    /// The subset of `volumes` that has no intact replica on a live server.
+    unreadable: BTreeSet<VolumeId>,
+    /// The number of unreadable volumes that the log last reported.
+    pub(crate) unreadable_logged: usize,
     /// Volumes whose replicas currently differ, however briefly.
     uneven: BTreeSet<VolumeId>,
     /// The map version of the last change examined.
@@ -119,11 +129,18 @@ impl Lacking {
             // Removed volumes do not appear among the changes, so drop them here.
             self.removed = removed;
             self.volumes.retain(|id| view.state.volumes.contains_key(id));
+            self.unreadable.retain(|id| view.state.volumes.contains_key(id));
             self.uneven.retain(|id| view.state.volumes.contains_key(id));
         }
         for id in &due {
             match view.state.volumes.get(id) {
-                Some(volume) if lacks_copies(view, *id, volume) => drop(self.volumes.insert(*id)),
+                Some(volume) if is_unreadable(view, *id, volume) => drop(self.unreadable.insert(*id)),
+                _ => drop(self.unreadable.remove(id)),
+            }
+            match view.state.volumes.get(id) {
+                Some(volume) if self.unreadable.contains(id) || lacks_copies(view, *id, volume) => {
+                    self.volumes.insert(*id);
+                }
                 _ => drop(self.volumes.remove(id)),
             }
             match view.state.volumes.get(id) {
@@ -168,6 +185,21 @@ impl Lacking {
 
 fn differs(view: &View<'_>, id: VolumeId) -> bool {
     view.state.volumes.get(&id).is_some_and(|volume| !differing(view, id, volume).is_empty())
+}
+
+/// Whether every replica is on a dead server, is missing, was rolled back or has corrupt needles. This includes
+/// writable volumes, because a volume without a surviving replica is never sealed.
+fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    let is_intact = |node: NodeId| match Standing::of(view, node) {
+        Standing::Speaks(_) => {
+            let report = view.live.report(node, id, view.now);
+            report.is_some_and(|report| !report.has_corrupt_needles()) && !view.is_set_back(node, id)
+        }
+        Standing::Quiet => true,
+        Standing::Dead => false,
+    };
+    volume.state != VolumeState::Creating
+        && !volume.members.iter().any(|member| member.part.is_copy() && is_intact(member.node))
 }
 
 fn lacks_copies(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {

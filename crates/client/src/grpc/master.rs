@@ -235,6 +235,8 @@ fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError>
         volumes_lacking: status.volumes_lacking,
         lacking: status.lacking.into_iter().map(VolumeId).collect(),
         warnings: status.warnings,
+        degraded: status.degraded,
+        unmapped_data: status.unmapped_data,
     })
 }
 

@@ -211,10 +211,14 @@ pub struct ClusterStatus {
     pub masters_problem: Option<String>,
     /// Replica count of new volumes.
     pub replicas: u32,
-    /// Number of under-replicated sealed volumes.
+    /// Number of under-replicated or unreadable volumes.
     pub volumes_lacking: u32,
     /// The first few of their ids.
     pub lacking: Vec<VolumeId>,
     /// Human-readable warnings for the operator.
     pub warnings: Vec<String>,
+    /// Some stored data is unreadable. `warnings` gives the causes.
+    pub degraded: bool,
+    /// Volume servers hold needles in volumes that are not in the map.
+    pub unmapped_data: bool,
 }

@@ -240,6 +240,29 @@ fn what_is_refused_because_of_a_seal_is_no_failure() {
 }
 
 #[test]
+fn volumes_without_an_intact_replica_are_unreadable_even_if_writable() {
+    let mut world = World::new(1, 1);
+    world.settle();
+    let all: Vec<VolumeId> = world.state.volumes.keys().copied().collect();
+    let volume = all[0];
+    world.change(0, volume, |report| (report.damaged, report.first_damaged) = (1, 0));
+    assert_eq!(world.survey().unreadable, 0, "reads do not need the superblock");
+    world.change(0, volume, |report| report.damaged = 2);
+    assert_eq!(world.survey().unreadable_first, [volume]);
+    world.change(0, volume, |report| report.damaged = 0);
+    assert_eq!(world.survey(), Survey::default());
+
+    world.now += HEARTBEAT_TIMEOUT;
+    let seen = world.survey();
+    assert_eq!((&seen.unreadable_first, &seen.lacking_first), (&all, &all), "the server is dead");
+    assert_eq!(repair(&world.view(), volume), Err(Irreparable::NoSource));
+    let mut kept = world.servers[&0].volumes.clone();
+    kept.remove(&volume);
+    world.connect(0, kept);
+    assert_eq!(world.survey().unreadable_first, [volume], "the server is back without it");
+}
+
+#[test]
 fn volumes_that_lack_copies_are_counted_and_named() {
     let mut world = unlabelled(3, 2);
     assert_eq!(world.survey(), Survey::default());
