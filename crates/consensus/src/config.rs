@@ -7,6 +7,7 @@ use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::{LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
 use hay_common::model::Durability;
 
+use crate::formation::BootstrapCheck;
 use crate::limits::SNAPSHOT_EVERY_LOG_BYTES;
 
 /// Number of distinct election timeout ranges.
@@ -27,6 +28,8 @@ pub struct GroupConfig {
     /// Addresses of all initial members, including this one. If empty, this member bootstraps the group
     /// alone.
     pub peers: Vec<String>,
+    /// Decides whether the group may be bootstrapped with empty state.
+    pub bootstrap_check: BootstrapCheck,
     /// The group's name in messages, metrics and the identity file: `master` or `filer`.
     pub name: String,
     /// The newest command version that this member's state machine supports. Other members can query it; see
@@ -84,6 +87,7 @@ impl GroupConfig {
             member: Some(MemberId(1)),
             address: String::new(),
             peers: Vec::new(),
+            bootstrap_check: BootstrapCheck::default(),
             name: name.to_owned(),
             state_version: 1,
             durability: Durability::Sync,

@@ -45,7 +45,7 @@ pub use begin::begin_with;
 pub use by_name::{ChangeMembersError, MembersChange, MembersChanged};
 pub use config::GroupConfig;
 pub use error::{Leader, MembersError, ProposeError, ReadError, Refusal, ShutdownError, StartError};
-pub use formation::FormationId;
+pub use formation::{BootstrapCheck, FormationId, Verdict};
 pub use group::Group;
 pub use grpc::{GrpcTransport, RaftEndpoint};
 pub use machine::{Position, StateError, StateMachine};

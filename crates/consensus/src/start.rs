@@ -214,6 +214,7 @@ impl Group {
             address: config.address.clone(),
             listed: config.peers.contains(&config.address),
             begins: parts.begins,
+            check: config.bootstrap_check.clone(),
             formed: parts.formed.clone(),
             network: parts.network.clone(),
             raft: parts.raft.clone(),
@@ -247,6 +248,7 @@ impl Group {
     }
 
     async fn form_alone(&self, config: &GroupConfig) -> Result<(), StartError> {
+        config.bootstrap_check.wait().await.map_err(StartError::Config)?;
         let node = BasicNode::new(&config.address);
         let made = self.inner.raft.initialize(BTreeMap::from([(self.inner.member.0, node)])).await;
         made.map_err(|error| raft_failed(&self.inner.name, &error))

@@ -130,8 +130,7 @@ impl DataDirectory {
         let path = self.path.join(name);
         let io = |source| DirectoryError::Io { path: path.clone(), source };
         if self.new {
-            disk.create_dir_all(&path).map_err(io)?;
-            disk.sync_dir(&self.path).map_err(io)?;
+            self.create_role(disk, name)?;
         } else if disk.file_len(&path).map_err(io)?.is_none() {
             return Err(DirectoryError::Damaged {
                 path,
@@ -141,6 +140,14 @@ impl DataDirectory {
             let what = "it is empty, and this is no new directory: is a disk not mounted?".into();
             return Err(DirectoryError::Damaged { path, what });
         }
+        Ok(path)
+    }
+
+    /// Returns the subdirectory of a role, creating it even if it was lost.
+    pub(crate) fn create_role(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, DirectoryError> {
+        let path = self.path.join(name);
+        let created = disk.create_dir_all(&path).and_then(|()| disk.sync_dir(&self.path));
+        created.map_err(|source| DirectoryError::Io { path: path.clone(), source })?;
         Ok(path)
     }
 

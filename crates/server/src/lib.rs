@@ -5,6 +5,7 @@
 
 pub mod allocator;
 pub mod directory;
+mod empty_start;
 mod limited_disk;
 mod limits;
 pub mod open_files;

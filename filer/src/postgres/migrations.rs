@@ -4,7 +4,7 @@ use hay_common::ids::ClusterId;
 use tokio_postgres::Client;
 use uuid::Uuid;
 
-use super::OpenError;
+use super::{Address, OpenError};
 
 /// Advisory lock held during migration, so that filers that start together take turns. See [`super::turn`]
 /// for the other locks.
@@ -51,6 +51,20 @@ const BY_TENANT: &str = " PARTITION BY HASH (tenant_id)";
 pub(super) async fn is_distributed(client: &Client) -> Result<bool, tokio_postgres::Error> {
     let citus = "SELECT EXISTS (SELECT 1 FROM pg_extension WHERE extname = 'citus')";
     client.query_one(citus, &[]).await?.try_get(0)
+}
+
+impl Address {
+    /// Whether the database has a tenant. Creates no tables.
+    ///
+    /// # Errors
+    /// Fails if the database is unreachable.
+    pub async fn holds_metadata(&self) -> Result<bool, OpenError> {
+        let link = self.connect().await?;
+        if link.query_opt("SELECT 1 WHERE to_regclass('tenants') IS NOT NULL", &[]).await?.is_none() {
+            return Ok(false);
+        }
+        Ok(link.query_opt("SELECT 1 FROM tenants LIMIT 1", &[]).await?.is_some())
+    }
 }
 
 /// Where the active metadata is.

@@ -13,6 +13,7 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
+use hay_consensus::BootstrapCheck;
 use hay_consensus::transport::SharedTransport;
 use hay_namespace::schema::values::STATE_VERSION;
 
@@ -26,6 +27,8 @@ pub struct FilerConfig {
     pub member: MemberId,
     /// The address that other members use to reach this filer.
     pub address: String,
+    /// Decides whether a Raft group may start with empty metadata.
+    pub bootstrap_check: BootstrapCheck,
     /// Whether a write is synced before it is acknowledged.
     pub durability: Durability,
     /// The metadata storage engine.
@@ -63,6 +66,7 @@ impl FilerConfig {
             cluster,
             member: MemberId(1),
             address: String::new(),
+            bootstrap_check: BootstrapCheck::default(),
             durability: Durability::Sync,
             path_index_mode: PathIndexMode::default(),
             cache_size_mb: CACHE_SIZE_MB_DEFAULT,

@@ -16,6 +16,7 @@
 //! file `hindrance` records this and also blocks later starts. It applies until a formation exists, which
 //! [`Group::open`](crate::Group::open) creates if no other peer is configured.
 
+mod check;
 pub(crate) mod decide;
 mod run;
 
@@ -33,6 +34,7 @@ use crate::envelope::Kind;
 use crate::error::{Refusal, StartError};
 use crate::log::LogHandle;
 
+pub use check::{BootstrapCheck, Verdict};
 pub(crate) use run::Forming;
 
 const KIND: Kind = Kind { magic: *b"hayForm.", version: 1 };

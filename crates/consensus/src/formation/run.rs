@@ -10,7 +10,7 @@ use openraft::BasicNode;
 use tokio::sync::watch;
 
 use super::decide::{Hindrance, Me, Step, decide, hindrance, other_group};
-use super::{Description, Formation, FormationId, Formed};
+use super::{BootstrapCheck, Description, Formation, FormationId, Formed, Verdict};
 use crate::error::Refusal;
 use crate::limits::{RAFT_FORMATION_EVERY, RAFT_FORMATION_TIMEOUT};
 use crate::network::Network;
@@ -29,6 +29,7 @@ pub(crate) struct Forming {
     /// Whether this member has state but no formation id, because it was restored or did not accept
     /// connections before. It does not campaign until it has started a group.
     pub(crate) begins: bool,
+    pub(crate) check: BootstrapCheck,
     pub(crate) formed: Arc<Formed>,
     pub(crate) network: Network,
     pub(crate) raft: Raft,
@@ -154,6 +155,19 @@ impl Forming {
     /// Polls the peers once and acts on the result. Returns a human-readable reason if the member must wait.
     async fn step(&self) -> Option<String> {
         let peers = self.ask_peers().await;
+        // Every member runs the check, so that each reports the reason. Only the initiator's verdict counts.
+        if peers.values().all(|peer| peer.as_ref().is_some_and(|peer| !peer.initialised)) {
+            match self.check.run().await {
+                Verdict::Allow => {}
+                Verdict::Wait(reason) => return Some(reason),
+                Verdict::Refuse(reason) => {
+                    if self.news.send_replace(Some(reason.clone())).as_ref() != Some(&reason) {
+                        tracing::error!(group = self.network.group, reason, "bootstrap refused");
+                    }
+                    return None;
+                }
+            }
+        }
         let me = Me { member: self.me.0, address: self.address.clone(), voted: self.formed.voted() };
         match decide(&me, self.listed, &peers) {
             Step::Wait(why) => Some(why),

@@ -1,7 +1,7 @@
 //! `hay filer`.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,17 +10,17 @@ use hay_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writ
 use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use hay_common::units::parse_duration;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PathIndexMode};
+use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig};
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
 use super::administrator::{Administrator, Introduction};
-use super::beginning;
 use super::database::PostgresFlags;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::Port;
 use super::operations;
 use super::start::{Environment, run as run_role, until_stopped};
 use crate::directory::{DataDirectory, reserve};
+use crate::empty_start::{EmptyStart, Metadata};
 use crate::standalone::{EngineFlag, parse_stage_max};
 
 /// Flags of `hay filer`.
@@ -38,6 +38,7 @@ Three filers on three machines, tolerating one failure:
       --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003
 
 The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
+Filers without metadata first wait until the masters confirm that the volumes hold no data.
 
 Any number of stateless filers can share one PostgreSQL database, without a Raft group:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
@@ -104,8 +105,8 @@ pub struct FilerArgs {
     /// Create a new administrator token if DIR/credentials.toml is missing. Existing tokens stay valid
     #[arg(long)]
     pub new_token: bool,
-    /// Start with empty metadata even if the volumes hold data. By default, a filer without --peers that has
-    /// lost its directory refuses to start
+    /// Start with empty metadata even if the volumes hold data. This abandons all stored files. With --peers,
+    /// give it to all filers
     #[arg(long)]
     pub begin_empty: bool,
     /// Flags of the roles that serve gRPC.
@@ -125,6 +126,15 @@ pub fn run(args: FilerArgs) -> anyhow::Result<()> {
     run_role(&flags, |env| serve(args, env))
 }
 
+/// The readiness of a filer that may still be starting.
+fn readiness(started: &Arc<OnceLock<Arc<Filer>>>, empty_start: &EmptyStart) -> operations::Ready {
+    let (started, waiting) = (started.clone(), empty_start.waiting.clone());
+    Arc::new(move || match started.get() {
+        Some(filer) => filer.ready(),
+        None => Err(waiting.lock().clone().unwrap_or_else(|| "the filer is starting".to_owned())),
+    })
+}
+
 async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let masters_at = Members::at(&args.masters).context("--masters")?;
     let port = Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?;
@@ -133,21 +143,33 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let engine = args.path_index_mode.in_files();
     let signer = env.credentials(Role::Filer, env.new_node());
     let masters = masters(masters_at, &signer, env.clock.clone(), env.random.clone());
-    let has_log = env.disk.file_len(&directory.join("filer/raft")).context("--dir")?.is_some();
-    let is_only = args.peers.iter().all(|peer| *peer == port.address);
-    if engine.is_some() && is_only && !has_log && !args.begin_empty {
-        let asked = MasterClient::start(masters.clone(), env.clock.clone(), env.random.clone());
-        // Check before creating the filer's directory, because a restore requires that it does not exist.
-        beginning::check(&asked).await?;
-    }
-    let dir = directory.role(env.disk.as_ref(), "filer")?;
+    anyhow::ensure!(
+        args.peers.is_empty() || args.peers.contains(&port.address),
+        "--peers must name this filer too, as {}: the address that it advertises",
+        port.address
+    );
+    let mode = engine.map(|engine| engine.laid_out(args.path_index_layout)).transpose()?;
+    let empty_start = EmptyStart {
+        masters: masters.clone(),
+        clock: env.clock.clone(),
+        random: env.random.clone(),
+        metadata: match engine {
+            None => Metadata::Postgres,
+            Some(_) if args.peers.iter().all(|peer| *peer == port.address) => Metadata::SingleFiler,
+            Some(_) => Metadata::Group,
+        },
+        is_allowed: args.begin_empty,
+        waiting: Arc::default(),
+    };
+    // Answer probes from now on, because a filer without metadata may wait for the masters indefinitely.
+    let started = Arc::new(OnceLock::new());
+    operations::serve(&args.process, "filer", env.metrics, readiness(&started, &empty_start)).await?;
+    let dir = empty_start.directory(&directory, env.disk.as_ref(), args.begin_empty).await?;
     let config = FilerConfig {
         address: port.address.clone(),
+        bootstrap_check: empty_start.check(),
         durability: args.service.durability.into(),
-        path_index_mode: match engine {
-            None => PathIndexMode::default(),
-            Some(engine) => engine.laid_out(args.path_index_layout)?,
-        },
+        path_index_mode: mode.unwrap_or_default(),
         cache_size_mb: args.cache_size_mb,
         free_space_reserve_bytes: reserve(env.disk.as_ref(), &dir, args.storage.free_space_reserve)?,
         snapshot_every_entries: args.snapshot_every,
@@ -158,14 +180,11 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         ..FilerConfig::new(dir, env.key.cluster())
     };
     let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
-    anyhow::ensure!(
-        args.peers.is_empty() || args.peers.contains(&port.address),
-        "--peers must name this filer too, as {}: the address that it advertises",
-        port.address
-    );
     let filer = if engine.is_none() {
         anyhow::ensure!(args.peers.is_empty(), "filers on PostgreSQL form no group: leave --peers out");
-        Filer::on_postgres(config, deps, args.postgres.address(args.process.insecure_no_tls)?)
+        let database = args.postgres.address(args.process.insecure_no_tls)?;
+        empty_start.database(&database).await.context("the filer did not start")?;
+        Filer::on_postgres(config, deps, database)
     } else {
         let network = FilerNetwork { peers: args.peers, transport: GrpcTransport::shared(signer.clone()) };
         Filer::join(config, deps, network)
@@ -183,8 +202,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let packs_to = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(packs_to, VolumeClient::new(peers), env.random.clone());
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
-    let ready = filer.clone();
-    operations::serve(&args.process, "filer", env.metrics, Arc::new(move || ready.ready())).await?;
+    started.get_or_init(|| filer.clone());
     let address = port.address.clone();
     let services = transport::server()
         .add_service(serve_filer(filer.clone(), env.guard.clone()))

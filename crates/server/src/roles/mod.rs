@@ -2,7 +2,6 @@
 //! The processes communicate by gRPC. Each role's directory has the same layout as under `hay server`.
 
 mod administrator;
-mod beginning;
 mod connection;
 mod database;
 mod filer;

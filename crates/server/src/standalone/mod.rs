@@ -132,6 +132,9 @@ pub struct Args {
     /// Create a new administrator token if DIR/credentials.toml is missing. Existing tokens stay valid
     #[arg(long)]
     pub new_token: bool,
+    /// Start with empty metadata even if the volumes hold data. This abandons all stored files
+    #[arg(long)]
+    pub begin_empty: bool,
     /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormatFlag,

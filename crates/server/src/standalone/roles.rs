@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Args, CompressFlag, FIRST_TENANT, volumes};
 use crate::directory::{DataDirectory, reserve};
+use crate::empty_start::{EmptyStart, Metadata};
 use crate::open_files;
 use crate::tiers::{Layout, VolumeServers};
 
@@ -76,10 +77,22 @@ impl Roles {
         let as_gateway = Peer { role: Role::Gateway, node: me };
         let peers = volumes::peers(&volumes, &guard, as_gateway);
 
-        let dir = directory.role(disk, "filer")?;
+        let as_filer = Peer { role: Role::Filer, node: me };
+        let masters = direct_master(master.clone(), guard.clone(), as_filer);
+        let empty_start = EmptyStart {
+            masters: masters.clone(),
+            clock: env.clock.clone(),
+            random: env.random.clone(),
+            metadata: if engine.is_some() { Metadata::Standalone } else { Metadata::Postgres },
+            // Nothing can have been stored before the first start has completed.
+            is_allowed: args.begin_empty || directory.is_new(),
+            waiting: Arc::default(),
+        };
+        let dir = empty_start.directory(directory, disk, args.begin_empty).await?;
         let reserve_bytes = reserve(disk, &dir, args.free_space_reserve)?;
         let filer_config = FilerConfig {
             address: IN_PROCESS.to_owned(),
+            bootstrap_check: empty_start.check(),
             durability: args.durability.into(),
             path_index_mode: mode.unwrap_or_default(),
             cache_size_mb: args.cache_size_mb,
@@ -93,7 +106,11 @@ impl Roles {
         };
         let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
         let filer = match engine {
-            None => Filer::on_postgres(filer_config, deps, args.postgres.address(false)?),
+            None => {
+                let database = args.postgres.address(false)?;
+                empty_start.database(&database).await.context("the filer did not start")?;
+                Filer::on_postgres(filer_config, deps, database)
+            }
             Some(_) => Filer::start(filer_config, deps),
         };
         let filer = filer.await.context("the filer did not start")?;
@@ -104,9 +121,7 @@ impl Roles {
                  move the file away, and start once with --new-token"
             );
         }
-        let as_filer = Peer { role: Role::Filer, node: me };
         let filers_peers = volumes::peers(&volumes, &guard, as_filer);
-        let masters = direct_master(master.clone(), guard.clone(), as_filer);
         filer.merge(Arc::new(ReplicaReader::new(masters.clone(), filers_peers.clone())), args.merge_every);
         let needles = Arc::new(Remover::new(masters.clone(), filers_peers.clone()));
         filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
