@@ -17,7 +17,8 @@ pub async fn adopt_volumes(
     let found = context.client.adopt_volumes(true, merge).await?;
     let is_nothing = number(&found, "volumes") == 0;
     if dry_run || is_nothing {
-        return tell(&[found], true, &context);
+        let exit = if dry_run { Exit::Ok } else { exit(&found, Exit::Failed) };
+        return tell(&[found], true, &context).map(|()| exit);
     }
     if !context.out.json() {
         for line in lines(&found, true) {
@@ -36,14 +37,20 @@ pub async fn adopt_volumes(
     loop {
         let some = context.client.adopt_volumes(false, merge).await?;
         let goes_on = some.get("more").and_then(Value::as_bool) == Some(true) && number(&some, "volumes") > 0;
+        let exit = exit(&some, Exit::Partial);
         adopted.push(some);
         if !goes_on {
-            return tell(&adopted, false, &context);
+            return tell(&adopted, false, &context).map(|()| exit);
         }
     }
 }
 
-fn tell(answers: &[Value], dry_run: bool, context: &Context) -> Result<Exit, Stop> {
+/// Returns `incomplete` if volumes were skipped, because they stay unreadable.
+fn exit(answer: &Value, incomplete: Exit) -> Exit {
+    if number(answer, "left") > 0 { incomplete } else { Exit::Ok }
+}
+
+fn tell(answers: &[Value], dry_run: bool, context: &Context) -> Result<(), Stop> {
     if context.out.json() {
         let sum = |name: &str| answers.iter().map(|answer| number(answer, name)).sum::<u64>();
         let last = |name: &str| answers.last().and_then(|last| last.get(name)).cloned().unwrap_or_default();
@@ -60,12 +67,12 @@ fn tell(answers: &[Value], dry_run: bool, context: &Context) -> Result<Exit, Sto
             "servers": last("servers"),
             "silent": last("silent"),
         }))?;
-        return Ok(Exit::Ok);
+        return Ok(());
     }
     for line in answers.iter().flat_map(|answer| lines(answer, dry_run)) {
         context.out.line(format_args!("{line}"))?;
     }
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 fn lines(answer: &Value, dry_run: bool) -> Vec<String> {
@@ -141,6 +148,19 @@ mod tests {
         assert_eq!(run(&[r#"{"volumes":0}"#], (false, false)).await, [dry], "nobody is asked about nothing");
         let merge = dry.replace("true", "true&merge=true");
         assert_eq!(run(&[some], (true, true)).await, [merge]);
+    }
+
+    #[tokio::test]
+    async fn skipped_volumes_are_a_failure_except_in_a_dry_run() {
+        let (none, some) = (r#"{"volumes":0,"left":1}"#, r#"{"volumes":1,"left":1}"#);
+        for (body, dry_run, exit) in
+            [(none, false, Exit::Failed), (some, false, Exit::Partial), (some, true, Exit::Ok)]
+        {
+            let act = || Act::Answer(answer("200 OK", "", body.as_bytes()));
+            let (client, _) = play(vec![act(), act()]).await;
+            let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
+            assert_eq!(adopt_volumes((dry_run, false), true, context).await, Ok(exit));
+        }
     }
 
     #[test]

@@ -191,7 +191,7 @@ impl Server {
         matches!(self.state(), Some("waiting" | "running" | "done")) && self.silent < SILENT_LOOKS_MAX
     }
 
-    /// Number of corrupt needles found. Until the job ends, the reported count is from the previous run and
+    /// Number of corrupt needles and other records found. Until the job ends, the reported count is from the previous run and
     /// is ignored.
     fn damaged(&self) -> u64 {
         let met = self.said.get("damaged").and_then(Value::as_u64).unwrap_or(0);
@@ -238,7 +238,7 @@ impl Server {
         let (address, result, done) = (text(&self.said, "address"), text(&self.said, "result"), chore.done());
         let damaged = match self.damaged() {
             0 => String::new(),
-            count => format!("; {} found", counted(count, "damaged needle", "damaged needles")),
+            count => format!("; {} found", counted(count, "corrupt record", "corrupt records")),
         };
         match self.state() {
             Some("done") => format!("volume {volume} at {address} is {done}: {result}{damaged}"),

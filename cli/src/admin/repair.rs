@@ -33,7 +33,12 @@ pub async fn volume_repair(
     } else {
         print(u64::from(id), dry_run, &plan, &context)?;
     }
-    Ok(Exit::Ok)
+    Ok(if !give_up && is_stuck(&plan) { Exit::Failed } else { Exit::Ok })
+}
+
+/// Whether no replica is known to be complete, and the plan does nothing about it.
+fn is_stuck(plan: &Value) -> bool {
+    is(plan, "unsure") && list(plan, &["steps"]).is_empty() && list(plan, &["cancelled"]).is_empty()
 }
 
 /// Repairs all under-replicated volumes, up to a limit: each server copies one volume at a time, so more
@@ -60,10 +65,11 @@ pub async fn repair_all(
     let (mut repairs, mut failed) = (Vec::new(), Vec::new());
     for id in &volumes {
         match context.client.volume_repair_once(*id, dry_run, lost).await.map_err(Stop::from) {
-            Ok(plan) if context.out.json() => repairs.push(plan),
             Ok(plan) => {
-                print(*id, dry_run, &plan, &context)?;
-                repairs.push(Value::Null);
+                if !context.out.json() {
+                    print(*id, dry_run, &plan, &context)?;
+                }
+                repairs.push(plan);
             }
             Err(stop) if stop.ends_everything() => return Err(stop),
             Err(stop) => {
@@ -72,7 +78,7 @@ pub async fn repair_all(
             }
         }
     }
-    let exit = match (repairs.is_empty(), failed.is_empty()) {
+    let exit = match (repairs.iter().all(is_stuck), failed.is_empty() && !repairs.iter().any(is_stuck)) {
         (_, true) => Exit::Ok,
         (true, false) => Exit::Failed,
         (false, false) => Exit::Partial,
@@ -172,6 +178,18 @@ mod tests {
         assert!(
             cancelled_line(3, true, &cancelled).contains("keeps what it has, would be given up: it died")
         );
+    }
+
+    #[tokio::test]
+    async fn a_repair_that_can_do_nothing_fails() {
+        let page = br#"{"volumes":[{"id":5}],"next":null}"#;
+        let plan = br#"{"volume":5,"whole":0,"wanted":1,"steps":[],"cancelled":[],"unsure":true}"#;
+        let bodies = [&plan[..], &page[..], &plan[..]];
+        let (client, _) = play(bodies.map(|body| Act::Answer(answer("200 OK", "", body))).into()).await;
+        let context =
+            || Context { client: client.clone(), out: Output::new(true), clock: SystemClock::shared() };
+        assert_eq!(volume_repair(5, (false, false, true), None, context()).await, Ok(Exit::Failed));
+        assert_eq!(repair_all(0, (false, true), None, context()).await, Ok(Exit::Failed));
     }
 
     #[tokio::test]

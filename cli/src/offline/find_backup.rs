@@ -126,7 +126,10 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
         ));
     }
     let (found, untold) = backups(reader, &parts, out).await;
-    let Some(to) = &args.to else { return show(&found, &unseen, out) };
+    let Some(to) = &args.to else {
+        show(&found, &unseen, out)?;
+        return Ok(if unseen.is_empty() && untold == 0 { Exit::Ok } else { Exit::Partial });
+    };
     is_surely_newest(args.backup.as_deref(), unseen.len(), untold)?;
     let chosen = choose(&found, args.backup.as_deref())?;
     let from = Source { reader, parts: &parts, opener: opener(args, &chosen.manifest)? };
@@ -310,13 +313,13 @@ fn choose<'f>(found: &'f [Found], wanted: Option<&str>) -> Result<&'f Found, Sto
     )))
 }
 
-fn show(found: &[Found], unseen: &[(VolumeId, String)], out: Output) -> Result<Exit, Stop> {
+fn show(found: &[Found], unseen: &[(VolumeId, String)], out: Output) -> Result<(), Stop> {
     if out.json() {
         let backup = |found: &Found| json!({ "backup": found.manifest, "missing_parts": found.missing });
         let unseen: Vec<Value> =
             unseen.iter().map(|(volume, why)| json!({ "volume": volume.0, "problem": why })).collect();
         out.value(&json!({ "backups": found.iter().map(backup).collect::<Vec<_>>(), "unseen": unseen }))?;
-        return Ok(Exit::Ok);
+        return Ok(());
     }
     for Found { manifest, missing, .. } in found {
         let state = match missing {
@@ -328,7 +331,7 @@ fn show(found: &[Found], unseen: &[(VolumeId, String)], out: Output) -> Result<E
         let key = key.unwrap_or_default();
         out.line(format_args!("{}  {}  {size}  {state}{key}", manifest.id, manifest.taken))?;
     }
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 /// Downloads a backup into the new directory `to`, in the layout of `hay filer backup --to`.

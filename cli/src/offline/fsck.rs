@@ -71,15 +71,16 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, S
 
 /// The report for a recorded directory that is missing or empty. `None` if it has to be checked.
 fn without_files(path: &Path) -> Option<Report> {
-    let (wrong, what) = match std::fs::read_dir(path).map(|mut entries| entries.next().is_none()) {
-        Ok(true) => (false, "the directory is empty; the next start uses it as a new one"),
+    let what = match std::fs::read_dir(path).map(|mut entries| entries.next().is_none()) {
+        Ok(true) => "the directory is empty; mount its disk, or the next start continues without its volumes",
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            (true, "the directory is missing; mount its disk, or create it empty if the disk is lost")
+            "the directory is missing; mount its disk, or create it empty if the disk is lost"
         }
         Ok(false) | Err(_) => return None,
     };
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let finding = Finding { file, offset: None, what: what.to_owned(), wrong, cure: None, cured: false };
+    let finding =
+        Finding { file, offset: None, what: what.to_owned(), wrong: true, cure: None, cured: false };
     Some(Report {
         dir: path.to_owned(),
         node: None,

@@ -157,7 +157,7 @@ async fn volumes_are_verified_and_the_exit_code_says_what_was_found() {
     assert_eq!(said["volumes"][0]["servers"][0]["damaged"], 1, "{said}");
     let others = run(&server, &["volume", "verify", "--all", "--wait"]);
     assert_eq!(others.code, Some(1));
-    assert!(others.text().contains("1 damaged needle found"), "{}", others.text());
+    assert!(others.text().contains("1 corrupt record found"), "{}", others.text());
     // Without --wait, the command only starts the verification.
     run(&server, &["volume", "verify", &damaged]).ok();
     assert_eq!(run(&server, &["volume", "verify", "4000000000"]).code, Some(3));

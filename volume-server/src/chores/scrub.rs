@@ -19,13 +19,13 @@ pub(super) async fn run(turn: &Turn<'_>) -> Result<Option<String>, String> {
             })
             .await?;
         pass = back;
-        turn.has_met(pass.damaged());
+        turn.has_met(pass.findings());
         let step = step.map_err(|error| error.to_string())?;
         turn.rest(began, step.bytes, step.at, step.end).await;
         if step.is_over {
             return match &turn.replication().tiers.cold {
                 // Reading everything from the bucket can cost more than storing it, so it happens only on request.
-                Some(cold) if is_wanted && pass.damaged() == 0 => verify_objects(turn, cold).await.map(Some),
+                Some(cold) if is_wanted && pass.findings() == 0 => verify_objects(turn, cold).await.map(Some),
                 _ => Ok(Some(pass.result())),
             };
         }

@@ -40,6 +40,8 @@ pub struct Pass {
     noted: u64,
     /// The number of corrupt ranges that hold no live needle.
     harmless: u64,
+    /// Findings about the state file and the deletion journal.
+    other_files: Vec<String>,
 }
 
 /// The progress of a pass after a step.
@@ -68,7 +70,7 @@ impl Store {
         }
         let failed = |source| ReadError::Io { volume: id, offset: at, source };
         let reader = Reader::open(volume).map_err(failed)?;
-        Ok(Pass { reader, at, noted: at, harmless: 0 })
+        Ok(Pass { reader, at, noted: at, harmless: 0, other_files: Vec::new() })
     }
 
     /// The number of needles known to be corrupt. A corrupt superblock is not counted, because it can be
@@ -100,8 +102,7 @@ impl Pass {
             return Err(io::Error::other("the volume was written anew meanwhile"));
         }
         if from == 0 {
-            volume.check_state();
-            volume.check_journal();
+            self.other_files = volume.check_state().into_iter().chain(volume.check_journal()).collect();
         }
         if from < end {
             let look = self.reader.look(from, end)?;
@@ -133,18 +134,27 @@ impl Pass {
         self.reader.volume.scrub.load().damaged.len()
     }
 
+    /// The number of corrupt needles and other findings. Corruption that affects only deleted needles counts only
+    /// if it has made the volume read-only.
+    pub fn findings(&self) -> usize {
+        let at_startup = self.reader.volume.damaged.load(Ordering::Relaxed);
+        (self.damaged() + self.other_files.len()).max(usize::from(at_startup))
+    }
+
     /// Describes the findings so far.
     pub fn result(&self) -> String {
-        let harmless = match self.harmless {
-            0 => String::new(),
-            places => format!("; {places} damaged places held nothing that is needed"),
-        };
         let volume = &self.reader.volume;
-        let beside = match volume.damaged.load(Ordering::Relaxed) {
-            true => "; something beside them is damaged, and goes when the volume is compacted",
-            false => "",
-        };
-        format!("{}{harmless}{beside}", volume.damage().unwrap_or_else(|| "all needles are whole".to_owned()))
+        let mut parts = vec![volume.damage().unwrap_or_else(|| "all needles are whole".to_owned())];
+        if self.harmless > 0 {
+            parts.push(format!("{} damaged places held nothing that is needed", self.harmless));
+        }
+        parts.extend(self.other_files.iter().cloned());
+        if self.other_files.is_empty() && volume.damaged.load(Ordering::Relaxed) {
+            parts.push(
+                "corrupt records were found earlier, and remain until the volume is compacted".to_owned(),
+            );
+        }
+        parts.join("; ")
     }
 }
 
@@ -217,35 +227,44 @@ impl Volume {
     }
 
     /// Rewrites the state file from memory if the copy on disk differs. The next startup cannot open the
-    /// volume without it.
-    fn check_state(&self) {
+    /// volume without it. Returns the finding, if any.
+    fn check_state(&self) -> Option<String> {
         let _one_at_a_time = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
-            return;
+            return None;
         }
         let (disk, path, known) = (self.shared.disk.as_ref(), &self.paths.state, self.state.load().encode());
         let found = disk.open_uncached(path).and_then(|file| whole_file(file.as_ref(), STATE_BYTES_MAX));
         if found.is_ok_and(|found| found == known) {
-            return;
+            return None;
         }
         let written = atomic_publish(disk, path, &known);
         tracing::error!(volume = %self.id, ?written, "its state file was damaged, and is written anew");
+        Some(match written {
+            Ok(()) => "the state file was corrupt and has been rewritten".to_owned(),
+            Err(error) => format!("the state file is corrupt and cannot be rewritten: {error}"),
+        })
     }
 
     /// Marks the volume for compaction if its journal is corrupt. The index still knows the deletions, but
-    /// would not after a restart.
-    fn check_journal(&self) {
+    /// would not after a restart. Returns the finding, if any.
+    fn check_journal(&self) -> Option<String> {
+        let corrupt =
+            || "the deletion journal is corrupt until the volume is compacted or repaired".to_owned();
         match self.has_journal_rotted(LOOKS) {
             // A volume that was rewritten meanwhile no longer has this journal.
             Ok(true) if !self.retired.load(Ordering::Acquire) => {
                 self.damaged.store(true, Ordering::Relaxed);
                 self.shared.meters.corrupt.increment(1);
                 tracing::error!(volume = %self.id, "the journal of its deletions is damaged");
+                Some(corrupt())
             }
-            Ok(_) => {}
+            // Corruption that was found at startup has been logged already.
+            Ok(_) => (self.journal.lock().damaged > 0).then(corrupt),
             // Scrub the needles anyway.
             Err(error) => {
-                tracing::error!(volume = %self.id, %error, "the journal of its deletions can't be opened")
+                tracing::error!(volume = %self.id, %error, "the journal of its deletions can't be opened");
+                Some(format!("the deletion journal cannot be opened: {error}"))
             }
         }
     }
