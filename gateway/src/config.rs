@@ -48,6 +48,8 @@ pub struct GatewayConfig {
     /// Master keys that wrap the encryption secrets. Without them, this gateway cannot store or read
     /// encrypted contents.
     pub masters: Option<Arc<dyn MasterKeys>>,
+    /// Names of master keys that are permanently lost, and therefore not reported as unusable.
+    pub lost_master_keys: Vec<String>,
     /// Directory to which partial chunks spill under memory pressure. It is created if missing, and leftover
     /// `aside-N` files are removed. It must be owned by the server's user and must not be a symbolic link.
     /// Avoid a tmpfs, where up to `aside_bytes_max` would still occupy memory. With `None`, slow bodies are
@@ -88,6 +90,7 @@ impl Default for GatewayConfig {
             chunk_budget_bytes: CHUNK_BUDGET_BYTES,
             compress: true,
             masters: None,
+            lost_master_keys: Vec::new(),
             aside_dir: None,
             aside_bytes_max: ASIDE_BYTES_MAX,
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,

@@ -23,6 +23,7 @@ mod memory;
 mod meters;
 mod oidc;
 mod openapi;
+mod outbound;
 mod passwords;
 mod portions;
 mod reply;
@@ -45,9 +46,12 @@ use tokio_util::sync::CancellationToken;
 use memory::aside::AsideRoom;
 
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck};
-pub use encryption::{BackupOpener, LocalKeys, LocalKeysError, MasterKeys, VaultError, VaultKeys};
+pub use encryption::{
+    BackupOpener, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
+};
 pub use oidc::{Algorithm, OidcConfig, OidcConfigError, ParseAlgorithmError};
 pub use openapi::openapi;
+pub use outbound::{CaBundle, CaBundleError};
 
 /// Interval of histogram upkeep, which keeps the histograms small when metrics are not scraped.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
@@ -173,5 +177,7 @@ async fn upkeep(app: Arc<app::App>, shutdown: CancellationToken) {
         () = fold => {}
         () = app.issuers.keep_fresh() => {}
         () = encryption::keep(&app) => {}
+        () = encryption::monitor(&app) => {}
+        () = app.secrets.renew_credentials() => {}
     }
 }

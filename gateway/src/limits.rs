@@ -99,6 +99,8 @@ pub const OIDC_KEYS_FRESH: Duration = Duration::from_secs(600);
 pub const OIDC_ASK_PAUSE: Duration = Duration::from_secs(1);
 /// How long cached keys remain valid while they cannot be refreshed.
 pub const OIDC_KEYS_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// Sizes of an RSA modulus that can be verified: 2,048 to 8,192 bits.
+pub const OIDC_RSA_MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 /// Requests waiting for issuers' keys.
 pub const OIDC_WAITING_MAX: usize = 64;
 /// Allowed clock skew between an issuer and a gateway.
@@ -205,6 +207,16 @@ pub const SECRETS_KNOWN_MAX: usize = 4_096;
 /// Lifetime of a cached secret. A gateway that loses access to a master key can decrypt for at most this
 /// long.
 pub const SECRETS_KNOWN: Duration = Duration::from_secs(300);
+/// Interval at which a gateway checks that it can use the master keys of the stored secrets.
+pub const MASTER_KEYS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval at which the Vault token's file is checked for a new token. Also the shortest renewal interval.
+pub const VAULT_TOKEN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest interval between renewals of a Vault token.
+pub const VAULT_RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// Pause after a renewal that failed because Vault was unavailable.
+pub const VAULT_RENEWAL_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Pause after a renewal that Vault refused.
+pub const VAULT_RENEWAL_REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// Timeout of a Vault request.
 pub const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of a Vault response. Normal ones have a few hundred bytes.

@@ -97,7 +97,8 @@ impl LocalKeys {
         let Some(key) = self.0.iter().find(|key| key.name == wrapped.master) else {
             let known = self.names().collect::<Vec<_>>().join(", ");
             let text = format!(
-                "this takes master key {}, and only {known} is at hand: add that one",
+                "master key {} is required, but the gateway has only {known}; add it to --master-key-file or \
+                 HAY_MASTER_KEY and restart",
                 wrapped.master
             );
             return Err(Failure::new(ErrorCode::KeyUnavailable, text));

@@ -20,4 +20,9 @@ pub trait MasterKeys: fmt::Debug + Send + Sync {
     /// # Errors
     /// Returns `key_unavailable` if no key can unwrap it, or `unavailable`.
     fn unwrap<'a>(&'a self, key: &'a WrappedKey) -> BoxFuture<'a, Result<[u8; 32], Failure>>;
+
+    /// Background job that keeps the credentials for the key service from expiring. Never returns.
+    fn renew_credentials(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
 }

@@ -11,6 +11,7 @@ use hay_common::ids::{BackupId, ContentHash, DomainKeyId};
 use hay_common::random::Random;
 use parking_lot::Mutex;
 
+use super::health::UnusableKeys;
 use super::master::MasterKeys;
 use super::sealed::{ContentKey, Secret};
 use crate::limits::{SECRETS_KNOWN, SECRETS_KNOWN_MAX};
@@ -23,17 +24,19 @@ pub(crate) struct Secrets {
     known: Mutex<HashMap<DomainKeyId, (Arc<Secret>, Duration)>>,
     /// The secret of the last backup whose parts this gateway stored; see [`super::parts`].
     pub(super) backup: Mutex<Option<(BackupId, WrappedKey)>>,
+    /// The result of the last check of the master keys; see [`super::health`].
+    pub(super) unusable: Mutex<UnusableKeys>,
     clock: SharedClock,
 }
 
 fn no_master_key() -> Failure {
-    let text = "this takes a master key, and there is none at hand: see docs/encryption.md";
+    let text = "the gateway has no master key; start it with --master-key-file or --vault-address";
     Failure::new(ErrorCode::KeyUnavailable, text)
 }
 
 impl Secrets {
     pub(crate) fn new(masters: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
-        Self { masters, known: Mutex::default(), backup: Mutex::default(), clock }
+        Self { masters, known: Mutex::default(), backup: Mutex::default(), unusable: Mutex::default(), clock }
     }
 
     /// Whether there is a master key.
@@ -43,6 +46,19 @@ impl Secrets {
 
     fn masters(&self) -> Result<&dyn MasterKeys, Failure> {
         self.masters.as_deref().ok_or_else(no_master_key)
+    }
+
+    /// See [`MasterKeys::renew_credentials`].
+    pub(crate) async fn renew_credentials(&self) {
+        match &self.masters {
+            Some(masters) => masters.renew_credentials().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Checks that a secret can be unwrapped, bypassing the cache.
+    pub(super) async fn probe(&self, key: &WrappedKey) -> Result<(), Failure> {
+        self.masters()?.unwrap(key).await.map(drop)
     }
 
     /// Unwraps a secret, using the cache.

@@ -1,17 +1,21 @@
-//! Fetches an issuer's signing keys by OpenID Connect Discovery.
+//! Fetches an issuer's signing keys by OpenID Connect Discovery, or reads them from a file.
 
-use hay_common::address::is_loopback;
-use reqwest::{Client, ClientBuilder, Url, redirect};
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
+use crate::outbound::{self, CaBundle, certificate_advice, root_cause, trusted};
 
 /// Why an issuer's keys could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
-    #[error("{0} does not answer as it should: {1:?}")]
+    #[error("{url} does not answer: {cause}{advice}", url = .0, cause = root_cause(.1), advice = certificate_advice(.1, "--oidc-ca-file"))]
     Http(Url, #[source] reqwest::Error),
     #[error("{0} answers {1}")]
     Status(Url, reqwest::StatusCode),
@@ -23,6 +27,8 @@ pub(super) enum FetchError {
     Another(String),
     #[error("its keys are at {0:?}, which is no place for them: they come by https")]
     Place(String),
+    #[error("cannot use the key set in {0}: {1}")]
+    File(PathBuf, String),
 }
 
 #[derive(Deserialize)]
@@ -36,34 +42,25 @@ struct Told {
     keys: Vec<Value>,
 }
 
-/// Parses a URL that cannot be intercepted in transit: HTTPS, or HTTP on loopback.
-pub(crate) fn trusted(address: &str) -> Option<Url> {
-    let url = Url::parse(address).ok()?;
-    let is_here = url.host_str().map(is_loopback)?;
-    (url.scheme() == "https" || (url.scheme() == "http" && is_here)).then_some(url)
-}
-
-/// Configures an HTTP client for such a URL. It does not follow redirects.
-pub(crate) fn asking(address: &Url) -> ClientBuilder {
-    // ring is the only provider, so it is fine if one is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = Client::builder().redirect(redirect::Policy::none());
-    if address.host_str().is_some_and(is_loopback) {
-        // Proxies from the environment are meant for external hosts.
-        builder = builder.no_proxy();
+/// Reads the keys from a JSON Web Key Set (RFC 7517). This blocks.
+pub(super) fn keys_in_file(path: &Path) -> Result<Vec<Value>, FetchError> {
+    let failed = |cause: String| FetchError::File(path.to_owned(), cause);
+    let mut bytes = Vec::new();
+    let read = File::open(path)
+        .and_then(|file| file.take(OIDC_DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| failed(error.to_string()))? > OIDC_DOCUMENT_BYTES_MAX {
+        return Err(failed(format!("it has more than {OIDC_DOCUMENT_BYTES_MAX} bytes")));
     }
-    if address.scheme() == "http" {
-        // Plain HTTP needs no root certificates, and loading them would fail on a machine that has none.
-        builder = builder.tls_certs_only([]);
-    }
-    builder
+    let set: Told = serde_json::from_slice(&bytes)
+        .map_err(|error| failed(format!("it is not a JSON object with a list of `keys` ({error})")))?;
+    Ok(set.keys)
 }
 
 /// Fetches all keys that `issuer` publishes.
-pub(super) async fn keys(issuer: &str) -> Result<Vec<Value>, FetchError> {
+pub(super) async fn keys(issuer: &str, ca: &CaBundle) -> Result<Vec<Value>, FetchError> {
     let place = |address: &str| trusted(address).ok_or_else(|| FetchError::Place(address.to_owned()));
     let at = place(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
-    let found: Discovery = document(at.clone()).await?;
+    let found: Discovery = document(at.clone(), ca).await?;
     if found.issuer != issuer {
         return Err(FetchError::Another(found.issuer));
     }
@@ -71,13 +68,13 @@ pub(super) async fn keys(issuer: &str) -> Result<Vec<Value>, FetchError> {
     if at.scheme() == "https" && from.scheme() != "https" {
         return Err(FetchError::Place(found.jwks_uri));
     }
-    Ok(document::<Told>(from).await?.keys)
+    Ok(document::<Told>(from, ca).await?.keys)
 }
 
-async fn document<T: DeserializeOwned>(url: Url) -> Result<T, FetchError> {
+async fn document<T: DeserializeOwned>(url: Url, ca: &CaBundle) -> Result<T, FetchError> {
     let failed = |error| FetchError::Http(url.clone(), error);
     // Use a new client each time. Fetches are too rare to benefit from pooled connections.
-    let http = asking(&url).build().map_err(failed)?;
+    let http = outbound::client(&url, ca).build().map_err(failed)?;
     let mut answer = http.get(url.clone()).send().await.map_err(failed)?;
     if !answer.status().is_success() {
         return Err(FetchError::Status(url, answer.status()));

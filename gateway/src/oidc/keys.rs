@@ -14,7 +14,11 @@ use ring::signature::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::limits::OIDC_KEYS_MAX;
+use crate::limits::{OIDC_KEYS_MAX, OIDC_RSA_MODULUS_BYTES};
+
+/// What a key must be to verify tokens, for error messages.
+pub(super) const USABLE_KEY: &str =
+    "a key needs a `kid`, an algorithm of --oidc-algorithms and, for RSA, 2048 to 8192 bits";
 
 /// A signature algorithm, as named in RFC 7518 and RFC 8037.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +92,22 @@ struct Told {
     y: Option<String>,
 }
 
+/// Decodes a key's field. Some issuers pad it or use the standard alphabet, contrary to RFC 7518.
+fn bytes(text: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
+}
+
+/// Decodes a big-endian integer without its leading zeros. Some issuers add one as a sign byte.
+fn integer(text: &str) -> Option<Vec<u8>> {
+    Some(bytes(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+/// Decodes a curve coordinate to exactly `width` bytes. Some issuers encode it like an integer.
+fn coordinate(text: &str, width: usize) -> Option<Vec<u8>> {
+    let digits = integer(text)?;
+    Some([vec![0; width.checked_sub(digits.len())?], digits].concat())
+}
+
 impl Told {
     /// Returns the key's algorithm. An RSA key can use two, and defaults to RS256.
     fn algorithm(&self) -> Option<Algorithm> {
@@ -109,22 +129,28 @@ impl Told {
 
     fn key(self, taken: &[Algorithm]) -> Option<Key> {
         let algorithm = self.algorithm().filter(|algorithm| taken.contains(algorithm))?;
-        let bytes = |text: &Option<String>| BASE64_URL_SAFE_NO_PAD.decode(text.as_ref()?).ok();
         let rsa = |how| {
-            let (n, e) = (bytes(&self.n)?, bytes(&self.e)?);
-            Some(Public::Rsa(how, RsaPublicKeyComponents { n, e }))
+            let (n, e) = (integer(self.n.as_ref()?)?, integer(self.e.as_ref()?)?);
+            OIDC_RSA_MODULUS_BYTES
+                .contains(&n.len())
+                .then_some(Public::Rsa(how, RsaPublicKeyComponents { n, e }))
         };
         let other = |how: &'static dyn VerificationAlgorithm, key| {
             Some(Public::Other(UnparsedPublicKey::new(how, key)))
         };
         // An uncompressed point: the byte 4, then both coordinates.
-        let point = || Some([[4].as_slice(), &bytes(&self.x)?, &bytes(&self.y)?].concat());
+        let point = |width| {
+            Some(
+                [vec![4], coordinate(self.x.as_ref()?, width)?, coordinate(self.y.as_ref()?, width)?]
+                    .concat(),
+            )
+        };
         let public = match algorithm {
             Algorithm::Rs256 => rsa(&RSA_PKCS1_2048_8192_SHA256),
             Algorithm::Ps256 => rsa(&RSA_PSS_2048_8192_SHA256),
-            Algorithm::Es256 => other(&signature::ECDSA_P256_SHA256_FIXED, point()?),
-            Algorithm::Es384 => other(&signature::ECDSA_P384_SHA384_FIXED, point()?),
-            Algorithm::EdDsa => other(&signature::ED25519, bytes(&self.x)?),
+            Algorithm::Es256 => other(&signature::ECDSA_P256_SHA256_FIXED, point(32)?),
+            Algorithm::Es384 => other(&signature::ECDSA_P384_SHA384_FIXED, point(48)?),
+            Algorithm::EdDsa => other(&signature::ED25519, bytes(self.x.as_ref()?)?),
         }?;
         Some(Key { id: self.kid, algorithm, public })
     }
@@ -158,5 +184,19 @@ impl KeySet {
             };
             verified.is_ok()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_coordinate_gets_the_width_of_its_curve() {
+        let decoded = |bytes: &[u8]| coordinate(&BASE64_URL_SAFE_NO_PAD.encode(bytes), 3);
+        for bytes in [&[1, 2][..], &[0, 1, 2], &[0, 0, 1, 2]] {
+            assert_eq!(decoded(bytes), Some(vec![0, 1, 2]));
+        }
+        assert_eq!(decoded(&[1, 2, 3, 4]), None);
     }
 }

@@ -5,6 +5,7 @@
 //! and an expiry. The filer looks the identity up like an API key, so it still decides who the caller is and
 //! what the caller may do.
 
+mod config;
 mod fetch;
 mod keys;
 mod token;
@@ -14,6 +15,7 @@ mod issuer;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,75 +24,21 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::identity::Identity;
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::app::App;
 use crate::limits::{
-    OIDC_ASK_PAUSE, OIDC_FETCH_TIMEOUT, OIDC_ISSUERS_MAX, OIDC_KEYS_FRESH, OIDC_KEYS_KEPT,
-    OIDC_TOKEN_BYTES_MAX, OIDC_WAITING_MAX,
+    OIDC_ASK_PAUSE, OIDC_FETCH_TIMEOUT, OIDC_KEYS_FRESH, OIDC_KEYS_KEPT, OIDC_TOKEN_BYTES_MAX,
+    OIDC_WAITING_MAX,
 };
-use keys::KeySet;
+use crate::outbound::CaBundle;
+use fetch::FetchError;
+use keys::{KeySet, USABLE_KEY};
 use token::Signed;
 
-pub(crate) use fetch::{asking, trusted};
-
+pub use config::{OidcConfig, OidcConfigError};
 pub use keys::{Algorithm, ParseAlgorithmError};
-
-/// The external issuers whose tokens a gateway accepts.
-#[derive(Debug, Clone, Default)]
-pub struct OidcConfig {
-    /// Each issuer with its accepted audiences.
-    issuers: Vec<(String, Vec<String>)>,
-    algorithms: Vec<Algorithm>,
-}
-
-/// An invalid issuer configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OidcConfigError {
-    /// The issuer's URL is neither HTTPS nor local, so it could be impersonated.
-    #[error("the issuer {0:?} can't be trusted: its address begins with https://, or is on this machine")]
-    Address(String),
-    /// The audiences do not match the issuers in number, or one is empty.
-    #[error(
-        "name the audience of each issuer, in the same order, or one for all: there are {0} issuers and {1} audiences"
-    )]
-    Audiences(usize, usize),
-    /// There are too many issuers.
-    #[error("a gateway takes tokens of {OIDC_ISSUERS_MAX} issuers at most")]
-    TooMany,
-}
-
-impl OidcConfig {
-    /// Pairs each issuer with the audience at the same position, or all issuers with a single audience. An
-    /// issuer listed twice accepts two audiences.
-    ///
-    /// # Errors
-    /// See [`OidcConfigError`].
-    pub fn new(
-        issuers: &[String],
-        audiences: &[String],
-        algorithms: Vec<Algorithm>,
-    ) -> Result<Self, OidcConfigError> {
-        let matches = audiences.len() == issuers.len() || (audiences.len() == 1 && !issuers.is_empty());
-        if !matches || audiences.iter().any(String::is_empty) {
-            return Err(OidcConfigError::Audiences(issuers.len(), audiences.len()));
-        }
-        let mut taken: Vec<(String, Vec<String>)> = Vec::new();
-        for (issuer, audience) in issuers.iter().zip(audiences.iter().cycle()) {
-            if fetch::trusted(issuer).is_none() {
-                return Err(OidcConfigError::Address(issuer.clone()));
-            }
-            match taken.iter_mut().find(|(known, _)| known == issuer) {
-                Some((_, known)) => known.push(audience.clone()),
-                None => taken.push((issuer.clone(), vec![audience.clone()])),
-            }
-        }
-        match taken.len() <= OIDC_ISSUERS_MAX {
-            true => Ok(Self { issuers: taken, algorithms }),
-            false => Err(OidcConfigError::TooMany),
-        }
-    }
-}
 
 /// The cached keys of an issuer.
 #[derive(Default)]
@@ -105,6 +53,9 @@ struct Issuer {
     name: String,
     audiences: Vec<String>,
     algorithms: Vec<Algorithm>,
+    /// If set, the keys come from this file, and the issuer is never contacted.
+    key_file: Option<PathBuf>,
+    ca: CaBundle,
     clock: SharedClock,
     known: Mutex<Known>,
     /// Time of the last fetch triggered by an unknown key. The lock is held during such a fetch and the pause
@@ -117,17 +68,21 @@ fn refused(why: &str) -> Failure {
 }
 
 impl Issuer {
+    async fn load_keys(&self) -> Result<Vec<Value>, FetchError> {
+        let Some(file) = &self.key_file else { return fetch::keys(&self.name, &self.ca).await };
+        let path = file.clone();
+        let read = tokio::task::spawn_blocking(move || fetch::keys_in_file(&path)).await;
+        read.map_err(|error| FetchError::File(file.clone(), error.to_string()))?
+    }
+
     /// Fetches the issuer's keys. If that fails, the cached keys remain valid.
     async fn ask(&self) {
-        let told = tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch::keys(&self.name)).await;
+        let told = tokio::time::timeout(OIDC_FETCH_TIMEOUT, self.load_keys()).await;
         let problem = match told {
             Ok(Ok(told)) => {
                 let keys = KeySet::of(told, &self.algorithms);
                 if keys.is_empty() {
-                    tracing::warn!(
-                        issuer = self.name,
-                        "an issuer of tokens tells no key of an algorithm that is taken here: none of its tokens is good"
-                    );
+                    tracing::warn!(issuer = self.name, "token issuer has no usable key: {USABLE_KEY}");
                 }
                 // Accept an empty set too, since withdrawn keys may have been stolen.
                 let keys = Some((Arc::new(keys), self.clock.monotonic()));
@@ -140,7 +95,7 @@ impl Issuer {
         tracing::warn!(
             issuer = self.name,
             problem,
-            "an issuer of tokens does not tell its keys: known ones are still good"
+            "cannot load the keys of a token issuer; cached keys stay valid"
         );
         self.known.lock().is_answering = false;
     }
@@ -181,7 +136,9 @@ impl Issuer {
         }
         match self.keys_with(id) {
             Some(keys) => Ok(keys),
-            None if self.known.lock().is_answering => Err(refused("its key is none of its issuer's")),
+            None if self.known.lock().is_answering => {
+                Err(refused(&format!("its issuer has no usable key with its `kid`; {USABLE_KEY}")))
+            }
             None => {
                 let text = "the issuer of the bearer token does not tell its keys now: try again in a moment";
                 Err(Failure::new(ErrorCode::Unavailable, text))
@@ -206,6 +163,8 @@ impl Issuers {
                 name: name.clone(),
                 audiences: audiences.clone(),
                 algorithms: config.algorithms.clone(),
+                key_file: config.key_files.get(name).cloned(),
+                ca: config.ca.clone(),
                 clock: clock.clone(),
                 known: Mutex::default(),
                 asked: Arc::default(),

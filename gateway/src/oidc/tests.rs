@@ -1,5 +1,7 @@
 //! Tests token validation and issuer outages against an issuer on loopback.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use futures::FutureExt;
 use hay_common::clock::{Clock, ManualClock, SystemClock};
 use ring::rand::SystemRandom;
@@ -12,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::issuer::{Issuer, Mood, encoded, message};
 use super::*;
-use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
+use crate::limits::{OIDC_DOCUMENT_BYTES_MAX, OIDC_ISSUERS_MAX};
 
 const AUDIENCE: &str = "haystore";
 
@@ -61,6 +63,10 @@ async fn a_good_token_is_an_identity_and_any_other_is_nothing() {
         let token = issuer.sign(&head, &with(&claims, name, good));
         assert_eq!(issuers.verify(&token).await, Ok(Some((known, ends_ms))), "{name}");
     }
+    for typ in ["at+jwt", "application/at+jwt", "Application/AT+JWT", "application/jwt"] {
+        let token = issuer.sign(&with(&head, "typ", json!(typ)), &claims);
+        assert_eq!(issuers.verify(&token).await, Ok(Some((known, ends_ms))), "{typ}");
+    }
     assert_eq!(issuers.verify("hay_0123").await, Ok(None), "a key is none of its business");
 
     for (name, bad) in [
@@ -93,6 +99,8 @@ async fn a_good_token_is_an_identity_and_any_other_is_nothing() {
         ("kid", json!("another")),
         ("kid", Value::Null),
         ("typ", json!("logout+jwt")),
+        ("typ", json!("application/logout+jwt")),
+        ("typ", json!("text/at+jwt")),
         ("crit", json!(["exp"])),
     ] {
         let token = issuer.sign(&with(&head, name, bad.clone()), &claims);
@@ -283,7 +291,7 @@ async fn known_keys_go_on_to_serve_while_an_issuer_does_not_tell_them() {
         (ok("{}"), "not understood"),
     ] {
         issuer.set_mood(mood);
-        let refused = fetch::keys(&issuer.name()).await.unwrap_err().to_string();
+        let refused = fetch::keys(&issuer.name(), &CaBundle::default()).await.unwrap_err().to_string();
         assert!(refused.contains(why), "{refused}");
         clock.advance(OIDC_ASK_PAUSE);
         for _ in 0..2 {
@@ -362,4 +370,59 @@ fn issuers_are_named_as_they_can_be_trusted() {
     let many: Vec<String> = (0..=OIDC_ISSUERS_MAX).map(|n| format!("https://{n}.example")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     assert_eq!(config(&many, &["a"]), Err(OidcConfigError::TooMany));
+}
+
+#[tokio::test]
+async fn rsa_keys_are_accepted_in_the_encodings_that_issuers_use() {
+    let (issuer, rsa) = (Issuer::start(), Rsa::new());
+    let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa.0.public().into();
+    let signed = |bytes: &[u8]| encoded([&[0], bytes].concat());
+    let keys = [
+        ("zero before n", "n", signed(&n)),
+        ("zero before e", "e", signed(&e)),
+        ("standard base64", "n", BASE64_STANDARD.encode(&n)),
+        ("1024 bits", "n", encoded(&n[..128])),
+    ];
+    for (id, field, value) in &keys {
+        issuer.tell(with(&rsa.told(id), field, json!(value)));
+    }
+    let (issuers, _) = issuers(&issuer, &[Algorithm::Rs256]);
+    let claims = issuer.claims("ann", AUDIENCE);
+    let token = |id| rsa.sign(&RSA_PKCS1_SHA256, &json!({ "alg": "RS256", "kid": id }), &claims);
+    for (id, ..) in &keys[..3] {
+        assert!(matches!(issuers.verify(&token(*id)).await, Ok(Some(_))), "{id}");
+    }
+    let refused = issuers.verify(&token("1024 bits")).await.unwrap_err();
+    assert!(refused.message.contains("2048 to 8192 bits"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_key_file_replaces_discovery_and_is_reread() {
+    let (issuer, other, rsa) = (Issuer::start(), Issuer::start(), Rsa::new());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let publish = |id| std::fs::write(&file, json!({ "keys": [rsa.told(id)] }).to_string()).unwrap();
+    publish("old");
+    let config =
+        OidcConfig::new(&[other.name(), issuer.name()], &[AUDIENCE.to_owned()], Algorithm::ALL.to_vec());
+    let config =
+        config.unwrap().with_key_file(&format!("{}={}", issuer.name(), file.path().display())).unwrap();
+    let clock = ManualClock::at(SystemClock::shared().wall_ms());
+    let issuers = Issuers::new(&config, &(clock.clone() as SharedClock));
+    let token = |id, of: &Issuer| {
+        rsa.sign(&RSA_PKCS1_SHA256, &json!({ "alg": "RS256", "kid": id }), &of.claims("ann", AUDIENCE))
+    };
+    assert!(matches!(issuers.verify(&token("old", &issuer)).await, Ok(Some(_))));
+    // The file's keys are not valid for the other issuer, which still uses discovery.
+    assert_eq!(code(&issuers, &token("old", &other)).await, ErrorCode::Unauthenticated);
+    assert!(matches!(issuers.verify(&other.token("ann", AUDIENCE)).await, Ok(Some(_))));
+    publish("new");
+    clock.advance(OIDC_ASK_PAUSE);
+    assert!(matches!(issuers.verify(&token("new", &issuer)).await, Ok(Some(_))));
+    assert_eq!(code(&issuers, &token("old", &issuer)).await, ErrorCode::Unauthenticated);
+    assert_eq!(issuer.asked(), 0);
+
+    let bare = file.path().to_str().unwrap();
+    assert!(matches!(config.clone().with_key_file(bare), Err(OidcConfigError::KeyFileIssuer(_))));
+    let twice = config.with_key_file(&format!("{}={bare}", issuer.name()));
+    assert!(matches!(twice, Err(OidcConfigError::KeyFileIssuer(_))));
 }

@@ -59,6 +59,12 @@ fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
+/// `typ` is a media type, so it ignores case and may omit `application/` (RFC 7515, section 4.1.9).
+fn is_access_type(typ: &str) -> bool {
+    let typ = typ.to_ascii_lowercase();
+    matches!(typ.strip_prefix("application/").unwrap_or(&typ), "jwt" | "at+jwt")
+}
+
 fn ms(seconds: f64) -> u64 {
     // The cast saturates at the bounds of `u64`.
     (seconds * 1_000.0) as u64
@@ -76,9 +82,11 @@ impl<'t> Signed<'t> {
         let Head { alg, kid, typ, crit } = decoded(head).ok_or(malformed)?;
         let algorithm = alg.parse().map_err(|_| "it is signed in a way that is not taken here")?;
         // Other kinds of token, such as logout tokens, have the same signing key and audience.
-        let is_of_type = |typ: &String| ["JWT", "at+jwt"].iter().any(|known| typ.eq_ignore_ascii_case(known));
-        if crit.is_some() || !typ.as_ref().is_none_or(is_of_type) {
-            return Err("it is no token that opens something");
+        if !typ.as_deref().is_none_or(is_access_type) {
+            return Err("its `typ` is neither JWT nor at+jwt");
+        }
+        if crit.is_some() {
+            return Err("it requires extensions (`crit`), which are not supported");
         }
         let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| malformed)?;
         let claims: Claims = decoded(claims).ok_or(malformed)?;

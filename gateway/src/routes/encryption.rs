@@ -14,7 +14,7 @@ use super::table::{Operation, Parameter, Who, run};
 use super::{Ask, tree};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::encryption::rotate;
+use crate::encryption::{rotate, unusable_keys};
 use crate::reply::moment::Moment;
 use crate::reply::{self, Refusal, Reply};
 use crate::request::json;
@@ -78,6 +78,10 @@ struct MasterKeyJson {
     name: String,
     /// Number of secrets wrapped with this key. The key must be kept while any remain.
     secrets: u64,
+    /// Why the responding gateway cannot use the key. Null if it can, or if the key is declared lost.
+    problem: Option<String>,
+    /// Whether the gateway's `--lost-master-keys` names the key.
+    lost: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -161,6 +165,7 @@ async fn set(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, R
 
 async fn status(app: &App, caller: &Authenticated) -> Result<Reply, Refusal> {
     let found = app.deps.filer.cluster_encryption(token(caller)).await?;
+    let mut unusable = unusable_keys(app).await;
     let tree = |tree: EncryptedTree| EncryptedTreeJson {
         tenant: tree.tenant,
         name: tree.name,
@@ -172,7 +177,12 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, Refusal> {
         master_keys: found
             .masters
             .into_iter()
-            .map(|(name, secrets)| MasterKeyJson { name, secrets })
+            .map(|(name, secrets)| MasterKeyJson {
+                problem: unusable.remove(&name),
+                lost: app.config.lost_master_keys.contains(&name),
+                name,
+                secrets,
+            })
             .collect(),
         retired_secrets: found.retired,
     };

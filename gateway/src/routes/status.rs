@@ -9,6 +9,7 @@ use super::operations::reasons;
 use super::table::{Operation, Who, run};
 use crate::app::App;
 use crate::auth::Authenticated;
+use crate::encryption::unusable_keys;
 use crate::reply::cluster::MemberJson;
 use crate::reply::status::{
     FilerStatusJson, GatewayStatusJson, MasterStatusJson, NodeJson, NotReadyJson, StatusJson, VolumesJson,
@@ -35,10 +36,14 @@ const ACROSS_TENANTS: &str = "tenants can tell by the time that a PUT takes whet
 
 pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, Refusal> {
     app.administrator(caller).await?;
-    let (cluster, filer) = tokio::join!(app.deps.master.cluster_status(), app.deps.filer.status());
+    let (cluster, filer, unusable) =
+        tokio::join!(app.deps.master.cluster_status(), app.deps.filer.status(), unusable_keys(app));
     let mut not_ready = reasons(app).await;
     note(&mut not_ready, "master", cluster.as_ref().err());
     note(&mut not_ready, "filer", filer.as_ref().err());
+    not_ready.extend(unusable.into_iter().map(|(name, cause)| {
+        ("gateway".to_owned(), format!("files encrypted under master key {name} cannot be read: {cause}"))
+    }));
     let not_ready: Vec<NotReadyJson> =
         not_ready.into_iter().map(|(role, reason)| NotReadyJson { role, reason }).collect();
     let (cluster, filer) = match (cluster, filer) {

@@ -1,11 +1,11 @@
 //! Flags shared by several roles. Each can also be set in the environment or in the `--config` file.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use hay_common::units::parse_size;
-use hay_gateway::{Algorithm, OidcConfig};
+use hay_gateway::{Algorithm, CaBundle, OidcConfig};
 
 use crate::standalone::{DurabilityFlag, LogFormatFlag};
 
@@ -54,14 +54,31 @@ pub struct OidcFlags {
         env = "HAY_OIDC_ALGORITHMS"
     )]
     pub oidc_algorithms: Vec<Algorithm>,
+    /// PEM file with CA certificates to trust for the issuers, besides the system's
+    #[arg(long, value_name = "FILE", env = "HAY_OIDC_CA_FILE")]
+    pub oidc_ca_file: Option<PathBuf>,
+    /// Read an issuer's keys from a JWKS file instead of contacting it. `ISSUER=` is required if there are
+    /// several issuers
+    #[arg(long, value_name = "[ISSUER=]FILE,…", value_delimiter = ',', env = "HAY_OIDC_JWKS_FILE")]
+    pub oidc_jwks_file: Vec<String>,
 }
 
 impl OidcFlags {
     /// Validates the flags and builds the gateway's OpenID Connect configuration.
     pub fn config(&self) -> anyhow::Result<OidcConfig> {
         let config = OidcConfig::new(&self.oidc_issuer, &self.oidc_audience, self.oidc_algorithms.clone());
-        config.context("--oidc-issuer and --oidc-audience can't be used")
+        let mut config = config.context("--oidc-issuer and --oidc-audience can't be used")?;
+        for setting in &self.oidc_jwks_file {
+            config = config.with_key_file(setting).context("--oidc-jwks-file")?;
+        }
+        Ok(config.with_ca(ca_bundle("--oidc-ca-file", self.oidc_ca_file.as_deref())?))
     }
+}
+
+/// Reads the CA certificates that `flag` names, if it is set.
+pub(super) fn ca_bundle(flag: &str, file: Option<&Path>) -> anyhow::Result<CaBundle> {
+    let Some(file) = file else { return Ok(CaBundle::default()) };
+    CaBundle::read(file).with_context(|| format!("{flag} {}", file.display()))
 }
 
 /// Flags of the roles that serve gRPC.

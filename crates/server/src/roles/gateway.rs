@@ -58,6 +58,10 @@ pub struct GatewayArgs {
     /// Source of the master key for encryption at rest.
     #[command(flatten)]
     pub master_key: MasterKeyFlags,
+    /// Master keys that are permanently lost, as `hay encryption status` names them. They no longer count as
+    /// a failure
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', env = "HAY_LOST_MASTER_KEYS")]
+    pub lost_master_keys: Vec<String>,
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
@@ -113,6 +117,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         oidc,
         compress: args.compress == CompressFlag::Auto,
         masters: master_keys,
+        lost_master_keys: args.lost_master_keys.clone(),
         aside_dir: args.aside_dir.as_ref().map(|dir| dir.join("aside")),
         free_space_reserve_bytes: args.free_space_reserve,
         tenant_weights,

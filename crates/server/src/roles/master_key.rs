@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use hay_gateway::{LocalKeys, MasterKeys, VaultKeys};
+use hay_gateway::{LocalKeys, MasterKeys, VaultConfig, VaultKeys};
+
+use super::flags::ca_bundle;
 
 /// Environment variable that holds the keys, in the key file's format. There is no flag for it, because other
 /// users can see command lines.
@@ -30,22 +32,38 @@ pub struct MasterKeyFlags {
     /// Name of the key in Vault's transit engine
     #[arg(long, value_name = "NAME", default_value = "haystore", env = "HAY_VAULT_KEY")]
     pub vault_key: String,
-    /// File with the Vault token; it is reread when replaced
+    /// File with the Vault token, such as Vault Agent's. The token is renewed, and reread when replaced
     #[arg(long, value_name = "FILE", env = "HAY_VAULT_TOKEN_FILE")]
     pub vault_token_file: Option<PathBuf>,
+    /// Vault namespace that contains the transit engine
+    #[arg(long, value_name = "PATH", env = "HAY_VAULT_NAMESPACE")]
+    pub vault_namespace: Option<String>,
+    /// PEM file with CA certificates to trust for Vault, besides the system's
+    #[arg(long, value_name = "FILE", env = "HAY_VAULT_CA_FILE")]
+    pub vault_ca_file: Option<PathBuf>,
 }
 
 impl MasterKeyFlags {
     /// Loads the configured master keys. With `None`, the gateway can neither encrypt nor decrypt.
     pub fn keys(&self) -> anyhow::Result<Option<Arc<dyn MasterKeys>>> {
-        if let (Some(address), Some(token)) = (&self.vault_address, &self.vault_token_file) {
-            is_ours_alone(token)?;
-            let keys = VaultKeys::new(address, &self.vault_key, token.clone());
-            return Ok(Some(Arc::new(keys.context("--vault-address and --vault-key can't be used")?)));
+        if let Some(address) = &self.vault_address {
+            // clap does not check `requires` for values from a settings file.
+            let token_file =
+                self.vault_token_file.clone().context("--vault-address needs --vault-token-file")?;
+            // Vault Agent runs as its own user, and shares the token through the file's group.
+            check_private(&token_file, 0o007, "640")?;
+            let keys = VaultKeys::new(VaultConfig {
+                address: address.clone(),
+                key: self.vault_key.clone(),
+                token_file,
+                namespace: self.vault_namespace.clone(),
+                ca: ca_bundle("--vault-ca-file", self.vault_ca_file.as_deref())?,
+            })?;
+            return Ok(Some(Arc::new(keys)));
         }
         let (text, from) = match (&self.master_key_file, std::env::var(VARIABLE)) {
             (Some(file), _) => {
-                is_ours_alone(file)?;
+                check_private(file, 0o077, "600")?;
                 let text = std::fs::read_to_string(file);
                 (
                     text.with_context(|| format!("{} can't be read", file.display()))?,
@@ -60,13 +78,13 @@ impl MasterKeyFlags {
     }
 }
 
-/// Fails if the file is accessible to anyone but its owner.
-fn is_ours_alone(file: &Path) -> anyhow::Result<()> {
+/// Fails if the file's mode has any of the `forbidden` bits.
+fn check_private(file: &Path, forbidden: u32, advised_mode: &str) -> anyhow::Result<()> {
     let metadata = std::fs::metadata(file).with_context(|| format!("{} can't be read", file.display()))?;
     let mode = metadata.mode() & 0o777;
     anyhow::ensure!(
-        mode & 0o077 == 0,
-        "{0} can be read by others (mode {mode:04o}), and whoever has it can read all that is encrypted: run `chmod 600 {0}`",
+        mode & forbidden == 0,
+        "{0} gives access to encrypted data, but other users can access it (mode {mode:04o}): run `chmod {advised_mode} {0}`",
         file.display()
     );
     Ok(())
@@ -94,5 +112,24 @@ mod tests {
         assert!(!format!("{keys:?}").contains("abab"));
         std::fs::write(&file, "no key").unwrap();
         assert!(flags.keys().is_err());
+    }
+
+    #[test]
+    fn a_vault_token_file_may_be_readable_by_its_group() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let flags = MasterKeyFlags {
+            vault_address: Some("http://127.0.0.1:1".to_owned()),
+            vault_key: "haystore".to_owned(),
+            vault_token_file: Some(file.path().to_owned()),
+            ..MasterKeyFlags::default()
+        };
+        let with_mode = |mode| {
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
+            flags.keys()
+        };
+        assert!(with_mode(0o640).unwrap().is_some());
+        assert!(with_mode(0o644).unwrap_err().to_string().contains("chmod 640"));
+        let without = MasterKeyFlags { vault_token_file: None, ..flags };
+        assert!(without.keys().unwrap_err().to_string().contains("--vault-token-file"));
     }
 }

@@ -1,4 +1,6 @@
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -18,20 +20,38 @@ struct Transit {
     token: &'static str,
     /// If set, every request fails with this status.
     refuses: Option<StatusCode>,
+    /// The only namespace that has the engine. Empty for the root.
+    namespace: &'static str,
+    /// The token of each renewal request.
+    renewals: Vec<String>,
+}
+
+fn transit() -> Arc<Mutex<Transit>> {
+    let transit = Transit { version: 1, token: "s.good", refuses: None, namespace: "", renewals: Vec::new() };
+    Arc::new(Mutex::new(transit))
+}
+
+fn config(address: &str, key: &str, token_file: &Path) -> VaultConfig {
+    let (address, key, token_file) = (address.to_owned(), key.to_owned(), token_file.to_owned());
+    VaultConfig { address, key, token_file, ..VaultConfig::default() }
 }
 
 impl Transit {
     /// Reverses the text instead of encrypting it, since secrecy is not under test.
-    fn answer(&self, place: &str, token: &str, asked: &Value) -> (StatusCode, Value) {
+    fn answer(&mut self, place: &str, [token, namespace]: [&str; 2], asked: &Value) -> (StatusCode, Value) {
+        if place == "/v1/auth/token/renew-self" {
+            self.renewals.push(token.to_owned());
+        }
         let refused = |status, why: &str| (status, json!({ "errors": [why] }));
         if let Some(status) = self.refuses {
             return refused(status, "not now");
         }
-        if token != self.token {
+        if token != self.token || namespace != self.namespace {
             return refused(StatusCode::FORBIDDEN, "permission denied");
         }
         let text = |name: &str| asked[name].as_str().unwrap_or_default().to_owned();
         match place {
+            "/v1/auth/token/renew-self" => (StatusCode::OK, json!({ "auth": { "lease_duration": 3 } })),
             "/v1/transit/encrypt/disk" => {
                 let turned: String = text("plaintext").chars().rev().collect();
                 let ciphertext = format!("vault:v{}:{turned}", self.version);
@@ -64,8 +84,9 @@ async fn serve(transit: Arc<Mutex<Transit>>) -> String {
                     let (head, body) = request.into_parts();
                     let body = body.collect().await.unwrap().to_bytes();
                     let asked = serde_json::from_slice(&body).unwrap_or_default();
-                    let token = head.headers.get("x-vault-token").map_or("", |token| token.to_str().unwrap());
-                    let (status, told) = transit.lock().answer(head.uri.path(), token, &asked);
+                    let headers = ["x-vault-token", "x-vault-namespace"]
+                        .map(|name| head.headers.get(name).map_or("", |value| value.to_str().unwrap()));
+                    let (status, told) = transit.lock().answer(head.uri.path(), headers, &asked);
                     let reply =
                         Response::builder().status(status).body(Full::new(Bytes::from(told.to_string())));
                     Ok::<_, std::convert::Infallible>(reply.unwrap())
@@ -79,11 +100,11 @@ async fn serve(transit: Arc<Mutex<Transit>>) -> String {
 
 #[tokio::test]
 async fn vault_wraps_and_opens_and_says_why_not() {
-    let transit = Arc::new(Mutex::new(Transit { version: 1, token: "s.good", refuses: None }));
+    let transit = transit();
     let (address, dir) = (serve(transit.clone()).await, tempfile::tempdir().unwrap());
     let token_file = dir.path().join("token");
     std::fs::write(&token_file, "s.good\n").unwrap();
-    let keys = VaultKeys::new(&address, "disk", token_file.clone()).unwrap();
+    let keys = VaultKeys::new(config(&address, "disk", &token_file)).unwrap();
     let id = DomainKeyId::from_random(4);
     let first = keys.wrap(id, [3; 32]).await.unwrap();
     assert_eq!(first.master, "vault:disk:v1");
@@ -105,6 +126,8 @@ async fn vault_wraps_and_opens_and_says_why_not() {
         refused.message.contains("permission denied") && !refused.message.contains("s.good"),
         "{refused}"
     );
+    std::fs::write(&token_file, "\n").unwrap();
+    assert!(keys.unwrap(&first).await.unwrap_err().message.contains("must contain one line"));
     std::fs::write(&token_file, "s.new").unwrap();
     assert_eq!(keys.unwrap(&first).await, Ok([3; 32]));
     for status in [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS] {
@@ -112,7 +135,7 @@ async fn vault_wraps_and_opens_and_says_why_not() {
         let refused = keys.unwrap(&first).await.unwrap_err();
         assert_eq!(refused.code, ErrorCode::Unavailable, "it may be back soon");
     }
-    let unknown = VaultKeys::new(&address, "other", token_file.clone()).unwrap();
+    let unknown = VaultKeys::new(config(&address, "other", &token_file)).unwrap();
     transit.lock().refuses = None;
     assert!(unknown.wrap(id, [3; 32]).await.unwrap_err().message.contains("no handler"));
 }
@@ -126,7 +149,7 @@ async fn why_vault_does_not_answer_is_said() {
     let dir = tempfile::tempdir().unwrap();
     let token_file = dir.path().join("token");
     std::fs::write(&token_file, "s.good").unwrap();
-    let keys = VaultKeys::new(&address, "disk", token_file).unwrap();
+    let keys = VaultKeys::new(config(&address, "disk", &token_file)).unwrap();
     let silent = keys.wrap(DomainKeyId::from_random(4), [3; 32]).await.unwrap_err();
     assert_eq!(silent.code, ErrorCode::Unavailable);
     assert!(silent.message.contains("Connection refused"), "{silent}");
@@ -137,9 +160,50 @@ async fn why_vault_does_not_answer_is_said() {
 
 #[test]
 fn secrets_go_to_no_place_where_others_could_read_them() {
-    let new = |address: &str, key: &str| VaultKeys::new(address, key, PathBuf::new()).map(drop);
+    let new = |address: &str, key: &str| VaultKeys::new(config(address, key, Path::new(""))).map(drop);
     assert!(new("https://vault.example:8200", "disk").is_ok());
     for (address, key) in [("http://vault.example:8200", "disk"), ("https://v", "a/b"), ("https://v", "..")] {
         assert!(new(address, key).is_err(), "{address} {key}");
+    }
+}
+
+#[tokio::test]
+async fn the_namespace_is_sent() {
+    let (transit, file) = (transit(), tempfile::NamedTempFile::new().unwrap());
+    transit.lock().namespace = "admin/storage";
+    std::fs::write(&file, "s.good").unwrap();
+    let config = config(&serve(transit).await, "disk", file.path());
+    let keys = |namespace: Option<&str>| {
+        VaultKeys::new(VaultConfig { namespace: namespace.map(str::to_owned), ..config.clone() })
+    };
+    let id = DomainKeyId::from_random(4);
+    assert!(keys(Some("admin/storage")).unwrap().wrap(id, [3; 32]).await.is_ok());
+    let refused = keys(None).unwrap().wrap(id, [3; 32]).await.unwrap_err();
+    assert!(refused.message.contains("--vault-namespace"), "{refused}");
+    assert!(matches!(keys(Some("a\nb")), Err(VaultError::Namespace(_))));
+}
+
+#[tokio::test]
+async fn renewal_survives_an_outage_repeats_and_follows_the_file() {
+    let (transit, file) = (transit(), tempfile::NamedTempFile::new().unwrap());
+    transit.lock().refuses = Some(StatusCode::SERVICE_UNAVAILABLE);
+    std::fs::write(&file, "s.good").unwrap();
+    let keys = VaultKeys::new(config(&serve(transit.clone()).await, "disk", file.path())).unwrap();
+    let renewed = async |token: &str, times: usize| {
+        while transit.lock().renewals.iter().filter(|sent| *sent == token).count() < times {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let steps = async {
+        renewed("s.good", 1).await;
+        transit.lock().refuses = None;
+        renewed("s.good", 3).await;
+        transit.lock().token = "s.new";
+        std::fs::write(&file, "s.new").unwrap();
+        renewed("s.new", 1).await;
+    };
+    tokio::select! {
+        () = keys.renew_credentials() => panic!("the job ended"),
+        result = tokio::time::timeout(Duration::from_secs(50), steps) => result.unwrap(),
     }
 }

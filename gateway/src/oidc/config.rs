@@ -1,0 +1,106 @@
+//! The configuration of external token issuers.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+
+use super::fetch;
+use super::keys::{Algorithm, KeySet, USABLE_KEY};
+use crate::limits::OIDC_ISSUERS_MAX;
+use crate::outbound::{CaBundle, trusted};
+
+/// The external issuers whose tokens a gateway accepts.
+#[derive(Debug, Clone, Default)]
+pub struct OidcConfig {
+    /// Each issuer with its accepted audiences.
+    pub(super) issuers: Vec<(String, Vec<String>)>,
+    pub(super) algorithms: Vec<Algorithm>,
+    /// The issuers whose keys come from a file instead of discovery.
+    pub(super) key_files: HashMap<String, PathBuf>,
+    pub(super) ca: CaBundle,
+}
+
+/// An invalid issuer configuration.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OidcConfigError {
+    /// The issuer's URL is neither HTTPS nor local, so it could be impersonated.
+    #[error("the issuer {0:?} can't be trusted: its address begins with https://, or is on this machine")]
+    Address(String),
+    /// The audiences do not match the issuers in number, or one is empty.
+    #[error(
+        "name the audience of each issuer, in the same order, or one for all: there are {0} issuers and {1} audiences"
+    )]
+    Audiences(usize, usize),
+    /// There are too many issuers.
+    #[error("a gateway takes tokens of {OIDC_ISSUERS_MAX} issuers at most")]
+    TooMany,
+    /// A key file belongs to no issuer, or to one that already has a file.
+    #[error("{0:?} must have the form ISSUER=FILE, with an issuer of --oidc-issuer that has no other file")]
+    KeyFileIssuer(String),
+    /// A key file cannot be read or parsed.
+    #[error("{0}")]
+    KeyFile(String),
+    /// No key in a file can verify tokens.
+    #[error("{0} has no usable key: {USABLE_KEY}")]
+    NoUsableKey(PathBuf),
+}
+
+impl OidcConfig {
+    /// Pairs each issuer with the audience at the same position, or all issuers with a single audience. An
+    /// issuer listed twice accepts two audiences.
+    ///
+    /// # Errors
+    /// See [`OidcConfigError`].
+    pub fn new(
+        issuers: &[String],
+        audiences: &[String],
+        algorithms: Vec<Algorithm>,
+    ) -> Result<Self, OidcConfigError> {
+        let matches = audiences.len() == issuers.len() || (audiences.len() == 1 && !issuers.is_empty());
+        if !matches || audiences.iter().any(String::is_empty) {
+            return Err(OidcConfigError::Audiences(issuers.len(), audiences.len()));
+        }
+        let mut taken: Vec<(String, Vec<String>)> = Vec::new();
+        for (issuer, audience) in issuers.iter().zip(audiences.iter().cycle()) {
+            if trusted(issuer).is_none() {
+                return Err(OidcConfigError::Address(issuer.clone()));
+            }
+            match taken.iter_mut().find(|(known, _)| known == issuer) {
+                Some((_, known)) => known.push(audience.clone()),
+                None => taken.push((issuer.clone(), vec![audience.clone()])),
+            }
+        }
+        match taken.len() <= OIDC_ISSUERS_MAX {
+            true => Ok(Self { issuers: taken, algorithms, ..Self::default() }),
+            false => Err(OidcConfigError::TooMany),
+        }
+    }
+
+    /// Also trusts these certificate authorities when fetching keys.
+    #[must_use]
+    pub fn with_ca(self, ca: CaBundle) -> Self {
+        Self { ca, ..self }
+    }
+
+    /// Takes an issuer's keys from a file. `setting` is `ISSUER=FILE`, or `FILE` if there is only one issuer.
+    ///
+    /// # Errors
+    /// Fails if the issuer is ambiguous, or the file has no usable key.
+    pub fn with_key_file(mut self, setting: &str) -> Result<Self, OidcConfigError> {
+        let mut names = self.issuers.iter().map(|(name, _)| name);
+        let named = names.find_map(|name| Some((name, setting.strip_prefix(name)?.strip_prefix('=')?)));
+        let (issuer, file) = match (named, self.issuers.as_slice()) {
+            (Some(named), _) => named,
+            (None, [(only, _)]) if !setting.contains("://") => (only, setting),
+            (None, _) => return Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
+        };
+        let file = PathBuf::from(file);
+        let keys = fetch::keys_in_file(&file).map_err(|error| OidcConfigError::KeyFile(error.to_string()))?;
+        if KeySet::of(keys, &self.algorithms).is_empty() {
+            return Err(OidcConfigError::NoUsableKey(file));
+        }
+        match self.key_files.insert(issuer.clone(), file) {
+            None => Ok(self),
+            Some(_) => Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
+        }
+    }
+}

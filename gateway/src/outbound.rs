@@ -1,0 +1,80 @@
+//! HTTP clients for outside services: token issuers and Vault.
+
+use std::error::Error;
+use std::iter::successors;
+use std::path::Path;
+
+use hay_common::address::is_loopback;
+use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
+
+/// Certificate authorities that are trusted in addition to the system's.
+#[derive(Debug, Clone, Default)]
+pub struct CaBundle(Vec<Certificate>);
+
+/// Why a file of CA certificates is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum CaBundleError {
+    /// The file cannot be read.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// The file is not a list of certificates.
+    #[error("the file must contain one or more valid certificates in PEM format")]
+    Invalid,
+}
+
+impl CaBundle {
+    /// Reads certificates in PEM format.
+    ///
+    /// # Errors
+    /// See [`CaBundleError`].
+    pub fn read(file: &Path) -> Result<Self, CaBundleError> {
+        let certificates = Certificate::from_pem_bundle(&std::fs::read(file)?).unwrap_or_default();
+        // reqwest parses the certificates only when it builds a client.
+        if certificates.is_empty() || builder().tls_certs_only(certificates.clone()).build().is_err() {
+            return Err(CaBundleError::Invalid);
+        }
+        Ok(Self(certificates))
+    }
+}
+
+/// Parses a URL that cannot be intercepted in transit: HTTPS, or HTTP on loopback.
+pub(crate) fn trusted(address: &str) -> Option<Url> {
+    let url = Url::parse(address).ok()?;
+    let is_local = url.host_str().map(is_loopback)?;
+    (url.scheme() == "https" || (url.scheme() == "http" && is_local)).then_some(url)
+}
+
+fn builder() -> ClientBuilder {
+    // ring is the only provider, so it is fine if one is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    Client::builder().redirect(redirect::Policy::none())
+}
+
+/// Configures an HTTP client for a [`trusted`] URL. It does not follow redirects.
+pub(crate) fn client(address: &Url, ca: &CaBundle) -> ClientBuilder {
+    let mut builder = builder();
+    if address.host_str().is_some_and(is_loopback) {
+        // Proxies from the environment are meant for external hosts.
+        builder = builder.no_proxy();
+    }
+    if address.scheme() == "http" {
+        // Plain HTTP needs no root certificates, and loading them would fail on a machine that has none.
+        return builder.tls_certs_only([]);
+    }
+    builder.tls_certs_merge(ca.0.clone())
+}
+
+/// Returns the innermost cause of an error. Unlike the outer ones, it contains no URL.
+pub(crate) fn root_cause(error: &reqwest::Error) -> &(dyn Error + 'static) {
+    successors(error.source(), |&cause| cause.source()).last().unwrap_or(error)
+}
+
+/// Returns the next step if the error concerns certificates. `flag` names the service's CA file.
+pub(crate) fn certificate_advice(error: &reqwest::Error, flag: &str) -> String {
+    // The TLS error is nested in I/O errors, which hide its type.
+    if root_cause(error).to_string().contains("certificate") {
+        format!("; its certificate must be valid for the host, and issued by a CA of the system or of {flag}")
+    } else {
+        String::new()
+    }
+}
