@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::fields::{at, list, size, table, text};
 use super::members::lacks;
 
-/// Prints an overview of the masters, volume servers and metadata.
+/// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is not ready.
 pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
     let status = match context.client.cluster().await {
         Ok(status) => status,
@@ -23,7 +23,7 @@ pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
     } else {
         print(context.out, &status)?;
     }
-    Ok(Exit::Ok)
+    Ok(if status.get("ready") == Some(&Value::Bool(true)) { Exit::Ok } else { Exit::Failed })
 }
 
 /// Adds the gateway's public readiness report to `error`. The status needs a filer for authentication, so it

@@ -77,9 +77,12 @@ pub fn say(told: &Value, what: &str, out: Output) -> Result<Exit, Stop> {
 
 async fn status(context: Context) -> Result<Exit, Stop> {
     let status = context.client.encryption_status().await?;
+    let keys = list(&status, &["master_keys"]);
+    let problem = |key: &Value| key.get("problem").and_then(Value::as_str).map(shown);
+    let exit = if keys.iter().any(|key| problem(key).is_some()) { Exit::Failed } else { Exit::Ok };
     if context.out.json() {
         context.out.value(&status)?;
-        return Ok(Exit::Ok);
+        return Ok(exit);
     }
     let mut rows = table(&["TENANT", "DIRECTORY", "ENCRYPTION", "SINCE"]);
     for tree in list(&status, &["trees"]) {
@@ -89,17 +92,27 @@ async fn status(context: Context) -> Result<Exit, Stop> {
         }
     }
     context.out.line(format_args!("{}\n", rows.trim_fmt()))?;
-    let mut rows = table(&["MASTER KEY", "SECRETS"]);
-    for key in list(&status, &["master_keys"]) {
-        rows.add_row(["name", "secrets"].map(|name| text(key, name)));
+    let mut rows = table(&["MASTER KEY", "SECRETS", "STATE"]);
+    for key in keys {
+        let state = match key.get("lost").and_then(Value::as_bool) {
+            _ if problem(key).is_some() => "unusable",
+            Some(true) => "declared lost",
+            Some(false) => "usable",
+            // Older gateways do not check their keys.
+            None => "-",
+        };
+        rows.add_row([text(key, "name"), text(key, "secrets"), state.to_owned()]);
     }
     context.out.line(format_args!("{}", rows.trim_fmt()))?;
+    for (key, cause) in keys.iter().filter_map(|key| Some((key, problem(key)?))) {
+        context.out.line(format_args!("\n{}: {cause}", text(key, "name")))?;
+    }
     if status.get("retired_secrets").and_then(Value::as_u64).unwrap_or(0) > 0 {
         context
             .out
             .note("hay: what was imported from deleted tenants is being made to open without their secrets");
     }
-    Ok(Exit::Ok)
+    Ok(exit)
 }
 
 /// Appends a new master key to `file`. Existing keys are never overwritten, since this may be their only

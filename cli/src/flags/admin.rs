@@ -11,7 +11,7 @@ use super::MoveArgs;
 /// `hay cluster …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the health of masters, volume servers and metadata
+    /// Show the health of masters, volume servers and metadata; exit with 1 if the cluster is not ready
     #[command(after_help = "Examples:\n  hay cluster status\n  hay cluster status --json | jq .nodes")]
     Status,
     /// List the masters and filers with their roles: leader, voter or non-voter

@@ -48,7 +48,7 @@ Examples:
   hay encryption status
   hay encryption status --json | jq -r '.master_keys[].name'
 
-Administrators only.")]
+Exits with 1 if the gateway cannot use one of the keys. Administrators only.")]
     Status,
     /// Rewrap all encryption secrets with the newest master key
     #[command(after_help = "\

@@ -289,7 +289,7 @@ async fn encryption_gets_another_master_key_while_all_go_on() {
     let (rotated, ..) = futures::join!(rotate, work(), work(), work(), work());
     assert_eq!(rotated, json!({ "master_key": names[1], "rewrapped": 21, "unchanged": 0 }));
     let needed = &status(&server)["master_keys"];
-    assert_eq!(needed, &json!([{ "name": names[1], "secrets": 21 }]));
+    assert_eq!(needed, &json!([{ "name": names[1], "secrets": 21, "problem": null, "lost": false }]));
 
     // The old key alone no longer decrypts anything, and the new key alone is sufficient.
     let both = std::fs::read_to_string(&keys).unwrap();

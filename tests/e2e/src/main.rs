@@ -64,6 +64,8 @@ mod kill;
 #[cfg(test)]
 mod links;
 #[cfg(test)]
+mod master_keys;
+#[cfg(test)]
 mod matrix;
 #[cfg(test)]
 mod memory;

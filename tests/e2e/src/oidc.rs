@@ -10,7 +10,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, Ran, Server, Start, eventually_async, hay};
+use crate::harness::{Answer, Api, Ran, Server, Start, eventually_async, hay, hay_within};
 use issuer::{Issuer, Mood};
 
 const AUDIENCE: &str = "haystore";
@@ -127,4 +127,27 @@ fn oidc_issuers_that_can_not_be_trusted_are_not_taken() {
     run(&["https://id.example"]).fails_naming(&["--oidc-audience"]);
     run(&["https://id.example", "--oidc-audience", "a", "--oidc-algorithms", "HS256"])
         .fails_naming(&["RS256"]);
+}
+
+#[test]
+fn oidc_files_that_are_unusable_stop_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, file) = (dir.path().join("data"), dir.path().join("file"));
+    let (data, path) = (data.to_str().unwrap(), file.to_str().unwrap());
+    let run = |flag: &str| {
+        let issuer = ["--oidc-issuer=https://127.0.0.1:1", "--oidc-audience=a", flag, path];
+        hay_within(KEYS_WITHIN, &[&["server", "--dir", data, "--http=127.0.0.1:0"][..], &issuer].concat())
+    };
+    for flag in ["--oidc-ca-file", "--oidc-jwks-file"] {
+        run(flag).fails_naming(&[flag, path, "No such file"]);
+    }
+    for (flag, text, cause) in [
+        ("--oidc-ca-file", "text", "PEM"),
+        ("--oidc-ca-file", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", "PEM"),
+        ("--oidc-jwks-file", "text", "list of `keys`"),
+        ("--oidc-jwks-file", r#"{"keys":[{"kty":"oct","kid":"a"}]}"#, "no usable key"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        run(flag).fails_naming(&[flag, path, cause]);
+    }
 }

@@ -37,7 +37,7 @@ async fn cluster_garbage_waits_for_a_server_that_was_killed_and_goes_when_it_is_
         if garbage["problem"].is_string() && waits { Ok(garbage.clone()) } else { Err(garbage.to_string()) }
     });
     println!("meanwhile: {garbage}");
-    let shown = admin(&cluster, &["cluster", "status"]).ok().text();
+    let shown = admin(&cluster, &["cluster", "status"]).text();
     assert!(shown.contains("can't be deleted yet"), "{shown}");
 
     cluster.start_one(AWAY);

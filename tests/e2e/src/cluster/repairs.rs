@@ -42,7 +42,7 @@ pub(super) fn sealed_without_a_server(cluster: &Cluster) -> Vec<Value> {
 
 /// Returns the id of the only dead volume server.
 fn dead_server(cluster: &Cluster) -> String {
-    let status = admin(cluster, &["--json", "cluster", "status"]).ok().json();
+    let status = cluster.status();
     let dead: Vec<&Value> =
         status["nodes"].as_array().unwrap().iter().filter(|node| node["alive"] == false).collect();
     assert_eq!(dead.len(), 1, "{status}");
@@ -99,10 +99,7 @@ async fn cluster_volumes_of_a_server_that_is_lost_for_good_are_repaired_to_their
     });
     all_come_back(&cluster, &files, "after the repairs").await;
     admin(&cluster, &["cluster", "forget-server", &gone, "--yes"]).ok();
-    assert_eq!(
-        admin(&cluster, &["--json", "cluster", "status"]).ok().json()["nodes"].as_array().unwrap().len(),
-        2
-    );
+    assert_eq!(cluster.status()["nodes"].as_array().unwrap().len(), 2);
     // This leaves one server, which must have received every needle that was on the other two.
     cluster.process("volume-server-2").kill();
     all_come_back(&cluster, &files, "with one server left").await;

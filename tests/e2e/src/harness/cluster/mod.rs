@@ -381,9 +381,12 @@ impl Cluster {
 
     /// The output of `hay cluster status --json`.
     pub fn status(&self) -> Value {
-        hay(&["--server", &self.url(0), "--token", &self.token, "--json", "cluster", "status"], &[])
-            .ok()
-            .json()
+        let ran =
+            hay(&["--server", &self.url(0), "--token", &self.token, "--json", "cluster", "status"], &[]);
+        let status = ran.json();
+        let ready = status["ready"].as_bool().unwrap_or_else(|| panic!("no status: {status} {}", ran.stderr));
+        assert_eq!(ran.code, Some(i32::from(!ready)), "{status}");
+        status
     }
 }
 
