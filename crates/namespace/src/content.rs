@@ -12,7 +12,7 @@ use super::charging::{SINCE as CHARGING_SINCE, shared};
 use super::command::ChunkRef;
 use super::rows::{Order, Rows, RowsError, first, read};
 use super::{across, encryption, staging};
-use crate::schema::charging::ShareType;
+use crate::schema::charging::Source;
 use crate::schema::encryption::{SealedNeedleRow, sealed_needle};
 use crate::schema::keys;
 use crate::schema::values::{Answer, CopyRow, Mark, OwnRow, TokenRow};
@@ -122,11 +122,11 @@ pub(super) fn hold_so(
 }
 
 /// Adds a reference from `tenant` to a chunk imported from `from`. The importer uses the owner's copy, so no
-/// bytes move, or keeps its own if it already has one. `by` is the type of the share.
+/// bytes move, or keeps its own if it already has one.
 pub(super) fn adopt(
     context: &mut Context<'_, '_>,
     (from, tenant): (TenantId, TenantId),
-    (chunk, by): (&Chunk, ShareType),
+    (chunk, source): (&Chunk, Source),
 ) -> Applied<()> {
     let (hash, key) = (&chunk.hash, keys::own(tenant, &chunk.hash));
     let Some(theirs) = context.read::<OwnRow>(&keys::own(from, hash))? else {
@@ -154,7 +154,7 @@ pub(super) fn adopt(
         }
         Some(own) => OwnRow { references: own.references + 1, ..own },
     };
-    shared::note(context, (from, tenant), (chunk, by), &mut own);
+    shared::note(context, (from, tenant), (chunk, source), &mut own)?;
     context.batch.put(key, &own);
     Ok(context.count(|c| c.references += 1)?)
 }

@@ -13,7 +13,7 @@ pub(super) use super::leaves::row_before;
 use super::rows::{Order, RowsError, first, read};
 use super::{content, encryption, leaves, quota};
 use crate::limits::MANIFEST_TTL;
-use crate::schema::charging::ShareType;
+use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys;
 use crate::schema::values::{Answer, ManifestRow, ManifestState, Mark, RefsRow, Row, TokenRow};
 
@@ -86,7 +86,8 @@ pub(super) fn add(
             kept = match given {
                 None => kept.min(content::hold(context, tenant, chunk)?),
                 Some(given) => {
-                    content::adopt(context, (given.by, tenant), (&chunk.chunk, given.share))?;
+                    let source = Source { revocable: given.came_by, by: given.share };
+                    content::adopt(context, (given.by, tenant), (&chunk.chunk, source))?;
                     Encryption::None
                 }
             };

@@ -21,6 +21,7 @@ pub mod contents;
 mod meter;
 pub mod reckon;
 pub mod report;
+mod revoked;
 pub mod shared;
 
 /// First state-machine version with usage meters.

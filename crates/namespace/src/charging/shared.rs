@@ -5,37 +5,66 @@
 //! removes both. Rows are keyed by tenant, direction and hash, so each query is one range scan. The index
 //! grants no access.
 
+use std::collections::BTreeSet;
+
 use hay_common::ids::{ContentHash, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::Chunk;
 
 use super::SINCE;
+use super::revoked::{Revocations, is_open};
 use crate::apply::{Applied, Context, may_write};
 use crate::command::Caller;
-use crate::limits::SPACES_PER_TENANT_MAX;
+use crate::limits::{IMPORT_SOURCES_MAX, SPACES_PER_TENANT_MAX};
 use crate::permissions::enter;
 use crate::rows::{Order, Rows, RowsError, Walk, keys_of, read};
 use crate::schema::charging::{
-    OwnRow, ShareType, SharedContentRow, Side, shared_content, shared_contents, shared_place, shared_with,
+    ImportedRow, OwnRow, ShareType, SharedContentRow, Side, Source, shared_content, shared_contents,
+    shared_place, shared_with,
 };
 use crate::schema::keys::{Family, own};
+use crate::schema::shares::withdrawn;
 use crate::schema::spaces::{last_id, memberships};
 use crate::schema::values::Row;
 
-/// Records that `tenant` imported a content from `owner`, unless an earlier import is already recorded.
+/// First state-machine version whose rows name the shares that a content was imported through.
+pub const SOURCES_SINCE: u8 = 6;
+
+/// Records that `tenant` imported a content from `owner`, unless an unrevoked import from another owner is
+/// already recorded.
 pub(crate) fn note(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),
-    (chunk, by): (&Chunk, ShareType),
+    (chunk, source): (&Chunk, Source),
     own: &mut OwnRow,
-) {
-    if context.version < SINCE || own.from.is_some() {
-        return;
+) -> Result<(), RowsError> {
+    let has_sources = context.version >= SOURCES_SINCE;
+    if context.version < SINCE || (own.from.is_some() && !has_sources) {
+        return Ok(());
+    }
+    let first = SharedContentRow { size: chunk.size, by: source.by, since_ms: context.moment() };
+    let mut row = ImportedRow { first, sources: has_sources.then_some(source).into_iter().collect() };
+    if let Some(earlier) = own.from {
+        let known = context.read::<ImportedRow>(&shared_content(tenant, Side::From, &chunk.hash, earlier))?;
+        let Some(known) = known.filter(|known| !known.sources.is_empty()) else { return Ok(()) };
+        if earlier == owner && known.sources.contains(&source) {
+            return Ok(());
+        }
+        let mut sources = Vec::new();
+        for known in known.sources {
+            sources.extend(is_open(context.batch, &known)?.then_some(known));
+        }
+        match (sources.len(), earlier == owner) {
+            (0, _) => forget(context, (earlier, tenant), &chunk.hash),
+            (_, false) => return Ok(()),
+            (IMPORT_SOURCES_MAX.., true) => row = ImportedRow { first: known.first, sources: Vec::new() },
+            (_, true) => row = ImportedRow { first: known.first, sources: [sources, row.sources].concat() },
+        }
     }
     own.from = Some(owner);
-    let row = SharedContentRow { size: chunk.size, by, since_ms: context.moment() };
     context.batch.put(shared_content(tenant, Side::From, &chunk.hash, owner), &row);
     context.batch.put(shared_content(owner, Side::To, &chunk.hash, tenant), &row);
+    Ok(())
 }
 
 /// Removes both index rows when the importer drops the content.
@@ -93,7 +122,8 @@ fn in_spaces(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Ve
     Ok(found)
 }
 
-/// Returns a page of shared contents in hash order, and the cursor for the next page.
+/// Returns a page of shared contents in hash order, and the cursor for the next page. Contents whose shares
+/// are revoked are omitted, so a page may be short or empty although more follow.
 ///
 /// # Errors
 /// `unauthenticated`; `forbidden` for read-only keys and ordinary users; `not_found` for other tenants.
@@ -116,16 +146,24 @@ pub fn contents(
     }
     // Matches in shared namespaces have no cursor position, so they all go on the first page, in addition to
     // its limit.
-    let spaces = found.len();
+    let mut page = Vec::new();
     rows.walk(&range, Order::Forward, &mut |key, value| {
-        if found.len() - spaces >= limit {
+        if page.len() >= limit {
             more = true;
             return Ok(Walk::Stop);
         }
         let (hash, other) = shared_with(key).ok_or_else(|| RowsError::cut_short(Family::SharedContent))?;
-        found.push(SharedContent { hash, other, row: SharedContentRow::decode(value)? });
+        page.push((hash, other, ImportedRow::decode(value)?));
         last = shared_place(key).to_vec();
         Ok(Walk::On)
     })?;
+    let sources = page.iter().flat_map(|(.., row)| &row.sources).filter_map(|source| source.revocable);
+    rows.look_ahead(sources.collect::<BTreeSet<_>>().into_iter().map(withdrawn).collect())?;
+    let mut revocations = Revocations::new(rows);
+    for (hash, other, row) in page {
+        let importer = if wanted.side == Side::From { who.tenant } else { other };
+        let by = revocations.open_type(importer, &hash, &row)?;
+        found.extend(by.map(|by| SharedContent { hash, other, row: SharedContentRow { by, ..row.first } }));
+    }
     Ok((found, more.then_some(last)))
 }

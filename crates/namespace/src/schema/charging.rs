@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use hay_common::charging::Charging;
-use hay_common::ids::{ContentHash, CopyId, TenantId};
+use hay_common::ids::{ContentHash, CopyId, ShareId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
@@ -223,6 +223,43 @@ pub struct SharedContentRow {
     pub since_ms: u64,
 }
 
+/// A share through which a content was imported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// `None` if the share lets importers keep their files.
+    pub revocable: Option<ShareId>,
+    pub by: ShareType,
+}
+
+/// The value of a [`shared_content`] key. Version 1 is a bare [`SharedContentRow`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedRow {
+    /// The first import.
+    pub first: SharedContentRow,
+    /// The shares of all imports. Empty if they are unknown.
+    pub sources: Vec<Source>,
+}
+
+impl Row for ImportedRow {
+    const NAME: &'static str = SharedContentRow::NAME;
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        if self.sources.is_empty() {
+            return self.first.encode();
+        }
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
+        postcard::to_extend(self, vec![Self::VERSION]).unwrap_or_default()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        match bytes.first() {
+            Some(1) => Ok(Self { first: SharedContentRow::decode(bytes)?, sources: Vec::new() }),
+            _ => decode_current(bytes),
+        }
+    }
+}
+
 impl Row for Day {
     const NAME: &'static str = "usage-day";
 }
@@ -290,7 +327,11 @@ mod tests {
             at,
         };
         check(row, &format!("01 02 03 02 01 ac02 01 03 {h} 01"));
-        check(SharedContentRow { size: 300, by: ShareType::Explicit, since_ms: 5 }, "01 ac02 01 05");
+        let first = SharedContentRow { size: 300, by: ShareType::Explicit, since_ms: 5 };
+        check(first, "01 ac02 01 05");
+        check(ImportedRow { first, sources: Vec::new() }, "01 ac02 01 05");
+        let sources = vec![Source { revocable: Some(ShareId(other.0)), by: ShareType::Public }];
+        check(ImportedRow { first, sources }, &format!("02 ac02 01 05 01 01 10{M} 00"));
 
         let copy = CopyId::from_random(u128::MAX / 15 * 2);
         let row = OwnRow { references: 2, ..OwnRow::new(300, copy, 0) };

@@ -21,7 +21,7 @@ use crate::limits::{
 use crate::manifest::{self, Given};
 use crate::moves::Tree;
 use crate::rows::{Order, Rows, RowsError, Walk};
-use crate::schema::charging::ShareType;
+use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys::{self, Key};
 use crate::schema::shares::{self, ImportRow, ImportSums, ReferenceRow, ShareRow, SharingAnswer};
 use crate::schema::values::{
@@ -351,7 +351,7 @@ fn take_file(
     let content = match entry.content {
         Content::Directory | Content::Empty | Content::Link | Content::Mount => Content::Empty,
         Content::Chunk(chunk) => {
-            content::adopt(context, (import.owner, who.tenant), (&chunk, by))?;
+            content::adopt(context, (import.owner, who.tenant), (&chunk, Source { revocable: came_by, by }))?;
             Content::Chunk(chunk)
         }
         Content::Manifest { id: theirs, root, chunk_count, size } => {

@@ -24,6 +24,7 @@ use crate::schema::keys;
 use crate::schema::shares::{self, Allowed, Hidden, ReferenceRow, ShareRow, SharingAnswer};
 use crate::schema::values::{Answer, Mark, Row, TenantNameRow, TokenRow};
 
+pub mod audience;
 mod import;
 pub mod query;
 

@@ -33,6 +33,7 @@ mod permissions;
 mod quotas;
 mod refused;
 mod renames;
+mod revoked_imports;
 mod secrets;
 mod shares;
 mod spaces;

@@ -1,0 +1,91 @@
+//! Decides whether an imported content is still open to its importer. A revocation writes only one marker, so
+//! the rows of [`super::shared`] outlive it and are filtered when they are listed.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use hay_common::ids::{ContentHash, TenantId};
+
+use crate::leaves;
+use crate::limits::IMPORTER_SCAN_ROWS_MAX;
+use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::schema::charging::{ImportedRow, ShareType, Source};
+use crate::schema::keys;
+use crate::schema::values::{Content, EntryRow, Row};
+use crate::shares::is_withdrawn;
+
+/// Whether the files that were imported from `source` can still be read.
+pub(super) fn is_open(rows: &dyn Rows, source: &Source) -> Result<bool, RowsError> {
+    source.revocable.map_or(Ok(true), |share| Ok(!is_withdrawn(rows, share)?))
+}
+
+/// For each content of a tenant's revocable files, whether one of those files can still be read.
+type Readable = BTreeMap<ContentHash, bool>;
+
+/// The revocation checks of one query.
+pub(super) struct Revocations<'r> {
+    rows: &'r dyn Rows,
+    scanned: BTreeMap<TenantId, Readable>,
+    rows_left: usize,
+}
+
+impl<'r> Revocations<'r> {
+    pub fn new(rows: &'r dyn Rows) -> Self {
+        Self { rows, scanned: BTreeMap::new(), rows_left: IMPORTER_SCAN_ROWS_MAX }
+    }
+
+    /// Returns the type of a share that still gives `importer` the content, or `None` if all are revoked.
+    pub fn open_type(
+        &mut self,
+        importer: TenantId,
+        hash: &ContentHash,
+        row: &ImportedRow,
+    ) -> Result<Option<ShareType>, RowsError> {
+        if row.sources.is_empty() {
+            // The row does not name its shares, but the importer's files do.
+            let readable = match self.scanned.entry(importer) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(scan(self.rows, importer, &mut self.rows_left)?),
+            };
+            return Ok((readable.get(hash) != Some(&false)).then_some(row.first.by));
+        }
+        for source in &row.sources {
+            if is_open(self.rows, source)? {
+                return Ok(Some(source.by));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Scans a tenant's revocable files. Returns nothing if `rows_left` runs out, because an unseen file could be
+/// readable.
+fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<Readable, RowsError> {
+    let mut imported = Vec::new();
+    rows.walk(&keys::under(keys::entry(tenant, b"")), Order::Forward, &mut |_, value| {
+        let entry = EntryRow::decode(value)?;
+        imported.extend(entry.came_by().map(|share| (share, entry.content)));
+        *rows_left = rows_left.saturating_sub(1);
+        Ok(if *rows_left == 0 { Walk::Stop } else { Walk::On })
+    })?;
+    let mut readable = Readable::new();
+    for (share, content) in imported {
+        if *rows_left == 0 {
+            break;
+        }
+        let is_open = !is_withdrawn(rows, share)?;
+        let chunks = match content {
+            Content::Chunk(chunk) => vec![chunk],
+            Content::Manifest { id, .. } => {
+                let placed = leaves::chunks_from(rows, tenant, id, 0, *rows_left)?;
+                *rows_left = rows_left.saturating_sub(placed.len());
+                placed.into_iter().map(|(_, _, chunk)| chunk).collect()
+            }
+            Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
+        };
+        for chunk in chunks {
+            *readable.entry(chunk.hash).or_default() |= is_open;
+        }
+    }
+    Ok(if *rows_left == 0 { Readable::new() } else { readable })
+}
