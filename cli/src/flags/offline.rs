@@ -191,8 +191,8 @@ Examples, in this order:
   hay filer shared-content read
   hay filer shared-content list --tenant 0198c0de-0000-4000-8000-000000000001
 
-The filers keep running throughout. Each step can be repeated, and resumes if it was interrupted. Tenants
-have a content in common once their copies of it have been merged.")]
+The filers keep running throughout. Each step can be repeated, and resumes if it was interrupted. The
+index lists who has been given access to each content by a permission, a share or a shared namespace.")]
 pub struct SharedContentArgs {
     /// Step to run
     #[arg(value_enum)]
@@ -218,13 +218,13 @@ pub enum SharedContentStep {
     Status,
     /// Create the empty index
     Deploy,
-    /// Backfill the index from existing contents
+    /// Backfill the index from existing files
     Fill,
     /// Make the filers maintain the index on writes
     Write,
     /// Use the index for queries
     Read,
-    /// List the contents that a tenant has in common with others
+    /// List the contents that a tenant shares, or that are shared with it by name
     List,
 }
 

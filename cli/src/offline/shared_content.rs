@@ -18,8 +18,8 @@ pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Sto
         if args.step == Step::List {
             return list(args, &index, out).await;
         }
-        let bar = ProgressBar::new_spinner().with_message("copies looked at");
-        let mut progress = |copies| bar.inc(copies);
+        let bar = ProgressBar::new_spinner().with_message("entries scanned");
+        let mut progress = |entries| bar.inc(entries);
         let done = match args.step {
             Step::Deploy => index.deploy().await,
             Step::Fill => index.fill(&mut progress).await,

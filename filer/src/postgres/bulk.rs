@@ -16,7 +16,7 @@ use super::rows::{Known, Moment, Purpose};
 use super::tables;
 use super::transaction::write;
 use super::turn::Turn;
-use super::{Address, Failed, OpenError, migrations};
+use super::{Address, Failed, OpenError, migrations, shared};
 
 /// Finds a filer that has reported within the last 15 seconds.
 const AT_WORK: &str =
@@ -87,10 +87,7 @@ impl Bulk {
     /// Deletes all rows and drops the shared-content index, which would be stale.
     pub async fn clear(&self) -> Result<(), OpenError> {
         let names: Vec<&str> = tables::names().collect();
-        let clear = format!(
-            "TRUNCATE {}; DROP TABLE IF EXISTS shared_content_index, shared_content_steps",
-            names.join(", ")
-        );
+        let clear = format!("TRUNCATE {}; DROP TABLE IF EXISTS {}", names.join(", "), shared::TABLES);
         Ok(self.link.batch_execute(&clear).await?)
     }
 

@@ -1,39 +1,39 @@
-//! The optional index of contents that tenants share, and the steps that enable it: deploy, fill, write and
-//! read.
+//! The optional index of who has been given access to each content, and the steps that enable it: deploy,
+//! fill, write and read (docs/design/postgresql.md).
 //!
-//! Tenants share a content once deduplication has merged their copies (docs/design/garbage-collection.md).
 //! Each step is a separate, repeatable command. Filers keep running meanwhile and need no restart.
 
-use deadpool_postgres::ClientWrapper;
-use hay_common::ids::{ClusterId, ContentHash, TenantId};
+mod background;
+pub(super) mod files;
+mod jobs;
+mod scan;
+pub(super) mod write_path;
 
-use super::rows::ask;
+use std::sync::Arc;
+
+use deadpool_postgres::ClientWrapper;
+use hay_common::ids::{ClusterId, TenantId};
+use hay_namespace::rows::RowsError;
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::{LogTimeRow, Row};
+use tokio::runtime::Handle;
+
+use self::jobs::{Worker, queue_backfill};
+use self::write_path::IS_DEPLOYED;
+use super::failure::Failed;
+use super::rows::{Known, Moment, Purpose, ask};
 use super::statements::Statement;
-use super::turn::lock_to_write;
+use super::transaction::Isolation;
 use super::value::Value;
 use super::{Address, OpenError, migrations};
+use crate::limits::{SHARED_INDEX_LOCK_TIMEOUT, SHARED_INDEX_PAGE_FILES};
 
-/// Copies processed per page of the fill.
-const COPIES_AT_ONCE: u64 = 10_000;
+/// The first state-machine version whose filers all maintain the index. Older filers miss changes and write
+/// rows for merged copies, so the index is rebuilt when this version becomes active.
+const MAINTAINED_SINCE: u8 = 6;
 
-/// Selects the copies after a cursor. The cursor is passed as parameters, because a join with the progress
-/// row would reread all earlier copies each time.
-pub(super) const NEXT_COPIES: &str = "SELECT content_hash, copy_id FROM content_copies WHERE (content_hash, copy_id) > ($1, $2) \
-     ORDER BY content_hash, copy_id LIMIT $3";
-
-/// Selects the tenants of each copy in `{copies}` that has more than one. The first tenant is listed as the
-/// owner.
-const COMMON: &str = "SELECT encode(content_hash, 'hex') AS hash, array_agg(copy_holders.tenant_id ORDER BY copy_holders.tenant_id) AS tenants \
-     FROM {copies} AS looked JOIN copy_holders ON copy_holders.copy_id = looked.copy_id \
-     GROUP BY content_hash, looked.copy_id HAVING count(*) > 1";
-
-/// Writes the result of `{common}` to the index.
-const NOTE: &str = "WITH common AS ({common}), \
-     old AS (DELETE FROM shared_content_index AS old USING common \
-             WHERE old.content_hash = common.hash AND old.share_type IS NULL AND old.owner_tenant_id <> common.tenants[1]) \
-     INSERT INTO shared_content_index (content_hash, owner_tenant_id, shared_with_tenants) \
-     SELECT DISTINCT ON (hash) hash, tenants[1], tenants[2:] FROM common ORDER BY hash, cardinality(tenants) DESC \
-     ON CONFLICT (content_hash, owner_tenant_id) DO UPDATE SET shared_with_tenants = excluded.shared_with_tenants";
+/// All tables of the index.
+pub(super) const TABLES: &str = "shared_content_index, shared_content_files, shared_content_shares, shared_content_jobs, shared_content_steps";
 
 /// Lists a tenant's shared contents from the index. The rows are first found by tenant, through the GIN index
 /// and the owner index, and sorted afterwards.
@@ -44,42 +44,16 @@ pub(super) const INDEXED: &str = "WITH found AS MATERIALIZED ( \
          WHERE owner_tenant_id = $1) \
      SELECT content_hash, max(others) FROM found WHERE content_hash > $2 \
      GROUP BY content_hash ORDER BY content_hash LIMIT $3";
-/// Lists a tenant's shared contents from `copy_holders`, without the index.
-const HELD: &str = "SELECT encode(mine.content_hash, 'hex'), count(*) FROM content_references AS mine \
-     JOIN copy_holders ON copy_holders.copy_id = mine.copy_id AND copy_holders.tenant_id <> mine.tenant_id \
-     WHERE mine.tenant_id = $1 AND mine.content_hash > decode($2, 'hex') \
-     GROUP BY mine.content_hash ORDER BY mine.content_hash LIMIT $3";
-
-fn note(copies: &str) -> String {
-    NOTE.replace("{common}", &COMMON.replace("{copies}", copies))
-}
-
-/// Updates the index after copies of `hashes` were merged, if writing to it is enabled.
-pub(super) async fn joined(
-    link: &ClientWrapper,
-    hashes: &[ContentHash],
-) -> Result<(), tokio_postgres::Error> {
-    let there = link.query_one("SELECT to_regclass('shared_content_index') IS NOT NULL", &[]).await?;
-    if !there.try_get::<_, bool>(0)? {
-        return Ok(());
-    }
-    let copies = "(SELECT content_hash, copy_id FROM content_copies WHERE content_hash = $1 \
-                  AND EXISTS (SELECT 1 FROM shared_content_steps WHERE is_written))";
-    for hash in hashes {
-        let values = vec![Value::Bytes(hash.0.to_vec())];
-        ask(link, &Statement { sql: note(copies), values }).await?;
-    }
-    Ok(())
-}
+const IS_BACKFILLING: &str = "SELECT 1 FROM shared_content_jobs WHERE is_backfill LIMIT 1";
 
 /// The completed steps of enabling the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Steps {
     /// The index exists.
     pub deployed: bool,
-    /// The index covers the existing copies.
+    /// The index covers the existing files.
     pub filled: bool,
-    /// Filers add new merges to the index.
+    /// Filers keep the index up to date.
     pub written: bool,
     /// Queries use the index.
     pub read: bool,
@@ -102,9 +76,58 @@ impl From<tokio_postgres::Error> for StepError {
     }
 }
 
+impl From<Failed> for StepError {
+    fn from(failed: Failed) -> Self {
+        Self::Database(OpenError::Database(failed.into_failure().message))
+    }
+}
+
+/// Returns whether `sql` finds a row.
+async fn finds(link: &ClientWrapper, sql: &str) -> Result<bool, tokio_postgres::Error> {
+    Ok(!ask(link, &Statement { sql: sql.to_owned(), values: Vec::new() }).await?.is_empty())
+}
+
+async fn steps(link: &ClientWrapper) -> Result<Steps, Failed> {
+    if !finds(link, "SELECT 1 WHERE to_regclass('shared_content_steps') IS NOT NULL").await? {
+        return Ok(Steps::default());
+    }
+    let row = link.query_one("SELECT is_filled, is_written, is_read FROM shared_content_steps", &[]).await?;
+    let filled = row.try_get(0)? && outdated(link).await?.is_none() && !finds(link, IS_BACKFILLING).await?;
+    Ok(Steps { deployed: true, filled, written: row.try_get(1)?, read: row.try_get(2)? })
+}
+
+/// Returns the state-machine version for which the tables must be built, or `None` if they have been.
+async fn outdated(link: &ClientWrapper) -> Result<Option<u8>, Failed> {
+    let row = link.query_opt("SELECT value FROM metadata WHERE key = $1", &[&keys::log_time()]).await?;
+    let value: Option<&[u8]> = row.as_ref().map(|row| row.try_get(0)).transpose()?;
+    let log_time = value.map(LogTimeRow::decode).transpose().map_err(RowsError::from)?;
+    let version = log_time.map_or(1, |row| row.version).min(MAINTAINED_SINCE);
+    let is_built = format!("SELECT 1 FROM shared_content_steps WHERE state_version >= {version}");
+    let is_current = finds(link, IS_DEPLOYED).await? && finds(link, &is_built).await?;
+    Ok((!is_current).then_some(version))
+}
+
+/// Creates the tables, or empties those that older filers have written and queues their backfill.
+async fn upgrade(link: &ClientWrapper) -> Result<(), Failed> {
+    let Some(version) = outdated(link).await? else { return Ok(()) };
+    // Commands would queue behind a table lock that waits for a long reader, such as `pg_dump`.
+    let lock_ms = SHARED_INDEX_LOCK_TIMEOUT.as_millis();
+    let (tables, backfill) = (include_str!("migrations/shared_content.sql"), queue_backfill("is_written"));
+    // The statements of one call form one transaction.
+    let sql = format!(
+        "SET LOCAL lock_timeout = {lock_ms}; {tables}; \
+         TRUNCATE shared_content_index, shared_content_files, shared_content_jobs; \
+         UPDATE shared_content_steps SET state_version = {version}, is_filled = is_written; {backfill}"
+    );
+    link.batch_execute(&sql).await?;
+    tracing::info!(state_version = version, "shared-content index reset");
+    Ok(())
+}
+
 /// An operator's handle on the shared-content index.
 pub struct SharedContent {
-    link: ClientWrapper,
+    link: Arc<ClientWrapper>,
+    isolation: Isolation,
 }
 
 impl SharedContent {
@@ -113,28 +136,21 @@ impl SharedContent {
         let link = database.connect().await?;
         let is_distributed = migrations::is_distributed(&link).await?;
         migrations::migrate(&link, cluster, is_distributed).await?;
-        Ok(Self { link })
+        Ok(Self { link: Arc::new(link), isolation: Isolation { is_distributed } })
     }
 
     /// Returns the completed steps.
     pub async fn steps(&self) -> Result<Steps, StepError> {
-        let there =
-            self.link.query_one("SELECT to_regclass('shared_content_steps') IS NOT NULL", &[]).await?;
-        if !there.try_get::<_, bool>(0)? {
-            return Ok(Steps::default());
-        }
-        let steps = "SELECT is_filled, is_written, is_read FROM shared_content_steps";
-        let row = self.link.query_one(steps, &[]).await?;
-        Ok(Steps { deployed: true, filled: row.try_get(0)?, written: row.try_get(1)?, read: row.try_get(2)? })
+        Ok(steps(&self.link).await?)
     }
 
     /// Creates the empty index.
     pub async fn deploy(&self) -> Result<(), StepError> {
-        Ok(self.link.batch_execute(include_str!("migrations/shared_content.sql")).await?)
+        Ok(upgrade(&self.link).await?)
     }
 
-    /// Fills the index from the existing copies, page by page, and calls `progress` with the size of each
-    /// page. An interrupted fill resumes.
+    /// Fills the index from the existing files, page by page, and calls `progress` with the size of each
+    /// page. An interrupted fill resumes, and a repeated one recomputes every row.
     ///
     /// # Errors
     /// Fails if the index is not deployed.
@@ -142,37 +158,22 @@ impl SharedContent {
         if !self.steps().await?.deployed {
             return Err(StepError::Before("deploy the index"));
         }
-        let copies = "(SELECT content_hash, copy_id FROM content_copies \
-                      WHERE (content_hash, copy_id) > ($1, $2) AND (content_hash, copy_id) <= ($3, $4))";
-        let noted = "SELECT filled_hash, filled_copy FROM shared_content_steps";
-        let place = |row: &tokio_postgres::Row| -> Result<[Value; 2], tokio_postgres::Error> {
-            Ok([Value::Bytes(row.try_get(0)?), Value::Id(row.try_get(1)?)])
-        };
-        loop {
-            let from = place(&self.link.query_one(noted, &[]).await?)?;
-            let values = from.iter().cloned().chain([Value::number(COPIES_AT_ONCE)]).collect();
-            let page = ask(&self.link, &Statement { sql: NEXT_COPIES.to_owned(), values }).await?;
-            let Some(last) = page.last() else { break };
-            let to = place(last)?;
-            let filled = "UPDATE shared_content_steps SET filled_hash = $1, filled_copy = $2";
-            let steps = [
-                Statement { sql: note(copies), values: from.iter().chain(&to).cloned().collect() },
-                Statement { sql: filled.to_owned(), values: to.to_vec() },
-            ];
-            // Lock before reading. Otherwise stale results could overwrite what the deduplication job has
-            // written since.
-            let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", lock_to_write());
-            self.link.batch_execute(&begin).await?;
-            for step in &steps {
-                ask(&self.link, step).await?;
-            }
-            self.link.batch_execute("COMMIT").await?;
-            progress(page.len() as u64);
+        upgrade(&self.link).await?;
+        let start = queue_backfill(&format!("NOT EXISTS ({IS_BACKFILLING})"));
+        self.link
+            .batch_execute(&format!("UPDATE shared_content_steps SET is_filled = true; {start}"))
+            .await?;
+        let isolation = self.isolation;
+        while finds(&self.link, IS_BACKFILLING).await? {
+            let step = move |link: &ClientWrapper, runtime: &Handle| {
+                Worker { link, runtime, isolation, wall_ms: 0, page_files: SHARED_INDEX_PAGE_FILES }.step()
+            };
+            progress(self.blocking(step).await?.unwrap_or_default() as u64);
         }
-        Ok(self.link.batch_execute("UPDATE shared_content_steps SET is_filled = true").await?)
+        Ok(())
     }
 
-    /// Makes filers write to the index, then fills it again to cover merges since the first fill.
+    /// Makes filers maintain the index, then fills it again to cover changes since the first fill.
     ///
     /// # Errors
     /// Fails if the index has not been filled.
@@ -182,9 +183,10 @@ impl SharedContent {
             return Err(StepError::Before("fill the index"));
         }
         if !steps.written {
-            let begin = "UPDATE shared_content_steps SET is_written = true, is_filled = false, filled_hash = '', \
-                         filled_copy = '00000000-0000-0000-0000-000000000000'";
-            self.link.batch_execute(begin).await?;
+            // The backfill waits for each tree's lock, and so for commands that have not seen this change.
+            let begin =
+                format!("UPDATE shared_content_steps SET is_written = true; {}", queue_backfill("true"));
+            self.link.batch_execute(&begin).await?;
         }
         self.fill(progress).await
     }
@@ -201,19 +203,37 @@ impl SharedContent {
         Ok(self.link.batch_execute("UPDATE shared_content_steps SET is_read = true").await?)
     }
 
-    /// Lists the contents after `after` that a tenant shares, each with the number of other tenants. Uses the
-    /// index if reading is enabled, and `copy_holders` otherwise.
+    /// Lists the contents after `after` that a tenant has shared or been given by name, each with the number
+    /// of other tenants. Uses the index if it is complete and reading is enabled, and scans all trees
+    /// otherwise.
     pub async fn of(
         &self,
         tenant: TenantId,
         after: &str,
         limit: u32,
     ) -> Result<Vec<(String, u64)>, StepError> {
-        let sql = if self.steps().await?.read { INDEXED } else { HELD };
-        let values = vec![Value::Id(tenant.0), Value::Text(after.to_owned()), Value::Number(limit.into())];
-        let found = ask(&self.link, &Statement { sql: sql.to_owned(), values }).await?;
+        let (steps, after) = (self.steps().await?, after.to_owned());
+        if !(steps.read && steps.filled) {
+            let scan = move |link: &ClientWrapper, runtime: &Handle| {
+                let rows = Moment::begun(link, runtime, Purpose::Alone, Known::new());
+                Ok(scan::contents_of(&rows, tenant, &after, limit as usize)?)
+            };
+            return self.blocking(scan).await;
+        }
+        let values = vec![Value::Id(tenant.0), Value::Text(after), Value::Number(limit.into())];
+        let found = ask(&self.link, &Statement { sql: INDEXED.to_owned(), values }).await?;
         let read =
             |row: &tokio_postgres::Row| Ok((row.try_get(0)?, row.try_get::<_, i64>(1)?.unsigned_abs()));
         found.iter().map(read).collect()
+    }
+
+    /// Runs `work` on a thread that may block.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&ClientWrapper, &Handle) -> Result<T, Failed> + Send + 'static,
+    ) -> Result<T, StepError> {
+        let (link, runtime) = (self.link.clone(), Handle::current());
+        let done = tokio::task::spawn_blocking(move || work(&link, &runtime)).await;
+        Ok(done.map_err(|error| OpenError::Database(error.to_string()))??)
     }
 }

@@ -6,13 +6,12 @@ use deadpool_postgres::ClientWrapper;
 use futures::future::{join_all, try_join_all};
 use futures::{TryStreamExt, join};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, SessionId, TenantId};
+use hay_common::ids::{SessionId, TenantId};
 use hay_namespace::apply::apply;
-use hay_namespace::command::{Action, Op, Proposal, Reply};
+use hay_namespace::command::{Proposal, Reply};
 use hay_namespace::rows::{Batch, RowsError};
-use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
+use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::{OwnRow, Row, SessionRow};
-use hay_namespace::shares::SharingChange;
 use tokio::runtime::Handle;
 
 use super::ahead::{client, new_copies, wanted};
@@ -21,11 +20,13 @@ use super::changes::{Changes, Write, counted, log_ms, take_old_answers, writes};
 use super::failure::{Failed, told};
 use super::lease::Fence;
 use super::rows::{Known, Moment, Purpose, ask};
-use super::shared;
+use super::shared::files::Updater;
+use super::shared::write_path::{Affected, IS_DEPLOYED};
 use super::statements::{Statement, engine, latest};
 use super::tables::table_of;
 use super::turn::{Turn, UNLOCK};
 use super::value::Value;
+use crate::limits::SHARED_INDEX_PAGE_FILES;
 
 /// Selects each command's stored reply, if any, and the newest reply of its session.
 const ANSWERED: &str = "SELECT asked.session_id, asked.sequence, said.value, latest.sequence, latest.at_ms \
@@ -60,7 +61,7 @@ pub(super) struct Isolation {
 }
 
 impl Isolation {
-    fn begin(self) -> &'static str {
+    pub fn begin(self) -> &'static str {
         match self.is_distributed {
             false => "BEGIN ISOLATION LEVEL SERIALIZABLE",
             // All transactions are exclusive there, and each statement sees all earlier commits.
@@ -100,7 +101,7 @@ impl Transaction<'_> {
     }
 
     fn attempt(&self, asked: &[Asked]) -> Result<Replies, Failed> {
-        let known = self.runtime.block_on(self.begin(asked))?;
+        let (known, has_index) = self.runtime.block_on(self.begin(asked))?;
         let purpose = if self.turn == Turn::Alone { Purpose::Alone } else { Purpose::Beside };
         let new = self.new_copies(asked, &known)?;
         let mut moment = Moment::begun(self.link, self.runtime, purpose, known);
@@ -127,17 +128,7 @@ impl Transaction<'_> {
             });
         }
         let changes = batch.into_changes();
-        let joined = asked.iter().filter_map(|asked| match &asked.proposal.op {
-            Op::Merge(merge) => Some(merge.hash),
-            _ => None,
-        });
-        let mut joined: Vec<ContentHash> = joined.collect();
-        if asked.iter().any(|asked| is_import(&asked.proposal)) {
-            // The importer now shares these contents with the owner.
-            let owned = changes.range(keys::all(Family::Own)).filter(|(_, row)| row.is_some());
-            joined.extend(owned.filter_map(|(key, _)| ContentHash::from_slice(key.get(1 + ID_BYTES..)?)));
-        }
-        self.runtime.block_on(self.commit(changes, &moment.into_known(), &joined))?;
+        self.commit(changes, moment.into_known(), has_index.then_some(asked))?;
         Ok(replies)
     }
 
@@ -163,21 +154,23 @@ impl Transaction<'_> {
     }
 
     /// Takes the locks, begins the transaction and prefetches rows. The statements are pipelined and run in
-    /// this order.
-    async fn begin(&self, asked: &[Asked]) -> Result<Known, Failed> {
+    /// this order. Also returns whether the shared-content index is deployed.
+    async fn begin(&self, asked: &[Asked]) -> Result<(Known, bool), Failed> {
         let wanted = wanted(asked.iter().map(|asked| (&asked.proposal, asked.tenant)));
         let lock = self.turn.lock();
         let fence = self.fence.as_ref().map(Fence::check);
         let is_here = Statement { sql: IS_HERE.to_owned(), values: Vec::new() };
+        let is_deployed = Statement { sql: IS_DEPLOYED.to_owned(), values: Vec::new() };
         let rows = wanted.into_iter().map(async |key| {
             let table = table_of(key.first().copied().unwrap_or_default());
             let found = ask(self.link, &table.one(&key, false)).await.map_err(engine)?;
             let value = found.first().map(|row| table.read_value(row, 0)).transpose()?;
             Ok::<_, RowsError>((key, value))
         });
-        let (locked, here, answered, begun, fenced, rows) = join!(
+        let (locked, here, deployed, answered, begun, fenced, rows) = join!(
             self.link.batch_execute(&lock),
             ask(self.link, &is_here),
+            ask(self.link, &is_deployed),
             self.answered(asked),
             self.link.batch_execute(self.isolation.begin()),
             async {
@@ -198,7 +191,7 @@ impl Transaction<'_> {
         }
         let mut known = rows.into_iter().collect::<Result<Known, _>>()?;
         known.extend(answered?);
-        Ok(known)
+        Ok((known, !deployed?.is_empty()))
     }
 
     /// Reads the sessions and stored replies of concurrent commands, before the transaction begins.
@@ -248,23 +241,35 @@ impl Transaction<'_> {
         Ok(known)
     }
 
-    /// Writes the changes and then commits. `joined` lists contents that became shared through a merge or an
-    /// import.
-    async fn commit(
+    /// Writes the changes and then commits. `indexed` holds the commands if the shared-content index is
+    /// deployed.
+    fn commit(
         &self,
         mut changes: Changes,
-        known: &Known,
-        joined: &[ContentHash],
+        mut known: Known,
+        indexed: Option<&[Asked]>,
     ) -> Result<(), Failed> {
-        let old = if self.turn == Turn::Alone { None } else { take_old_answers(&mut changes) };
-        write(self.link, &changes, known, (self.turn, log_ms(&changes, known)?)).await?;
-        if !joined.is_empty() {
-            shared::joined(self.link, joined).await?;
-        }
+        let Self { link, runtime, turn, .. } = *self;
+        let old = if turn == Turn::Alone { None } else { take_old_answers(&mut changes) };
+        let log_ms = log_ms(&changes, &known)?;
+        runtime.block_on(write(link, &changes, &known, (turn, log_ms)))?;
         if changes.is_empty() {
-            ask(self.link, &Statement { sql: AS_DURABLE.to_owned(), values: Vec::new() }).await?;
+            runtime.block_on(ask(link, &Statement { sql: AS_DURABLE.to_owned(), values: Vec::new() }))?;
+        } else if let Some(asked) = indexed {
+            let proposals = asked.iter().map(|asked| &asked.proposal);
+            let affected = Affected::by(proposals.clone(), &changes, &known)?;
+            let now_ms = proposals.map(|proposal| proposal.wall_ms).fold(log_ms, u64::max);
+            known.extend(changes);
+            let rows = Moment::begun(link, runtime, Purpose::Alone, known);
+            affected.apply(&Updater {
+                link,
+                runtime,
+                rows: &rows,
+                now_ms,
+                page_files: SHARED_INDEX_PAGE_FILES,
+            })?;
         }
-        self.end(old).await
+        runtime.block_on(self.end(old))
     }
 
     /// Commits, deletes the `old` stored replies and releases the locks.
@@ -294,14 +299,6 @@ impl Transaction<'_> {
         }
         Ok(unlocked?)
     }
-}
-
-fn is_import(proposal: &Proposal) -> bool {
-    let change = client(proposal).and_then(|command| match &command.action {
-        Action::Sharing(sharing) => Some(&sharing.change),
-        _ => None,
-    });
-    matches!(change, Some(SharingChange::Import(_) | SharingChange::GoOn { .. }))
 }
 
 /// Writes the changes with pipelined statements, batched by table.

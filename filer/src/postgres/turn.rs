@@ -61,11 +61,5 @@ pub(super) fn lock_to_look() -> String {
     format!("SELECT pg_advisory_lock_shared({ALL})")
 }
 
-/// Returns the SQL that blocks exclusive commands but not tenant commands, for a writer of rows that
-/// exclusive commands also write. The lock is released when the transaction ends.
-pub(super) fn lock_to_write() -> String {
-    format!("SELECT pg_advisory_xact_lock_shared({ALL})")
-}
-
 /// Releases all advisory locks of the connection.
 pub(super) const UNLOCK: &str = "SELECT pg_advisory_unlock_all()";

@@ -148,6 +148,9 @@ impl Filer {
             let config = FilerConfig { free_space_reserve_bytes: 0, ..config };
             let log = Log::Postgres(postgres.clone());
             let filer = Self::over(config, deps, log, Source::Postgres(postgres.clone())).await?;
+            let index =
+                background::until_stop(filer.stop.subscribe(), postgres.clone().maintain_shared_index());
+            filer.tasks.lock().push(tokio::spawn(index));
             filer.tasks.lock().push(tokio::spawn(postgres.attend(filer.stop.subscribe())));
             Ok(filer)
         })

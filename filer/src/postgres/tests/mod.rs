@@ -2,6 +2,7 @@
 
 mod faults;
 mod plans;
+mod shared_index;
 mod side_by_side;
 mod walks;
 

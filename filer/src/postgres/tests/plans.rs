@@ -41,12 +41,6 @@ fn a_path_and_a_listing_look_into_one_partition_and_what_is_shared_into_the_gin_
             assert_eq!(partitions.len(), 1, "{sql}: {plan:#?}");
             assert!(!plan.iter().any(|line| line.contains("Seq Scan") || line.contains("Sort ")), "{plan:#?}");
         }
-        // For an empty table, the planner would otherwise choose a full scan and a sort.
-        link.batch_execute("SET enable_seqscan = off; SET enable_bitmapscan = off").await.unwrap();
-        let next = plan(&link, shared::NEXT_COPIES, &[&b"a".as_slice(), &tenant().0, &100i64]).await;
-        link.batch_execute("RESET enable_seqscan; RESET enable_bitmapscan").await.unwrap();
-        let has = |what: &str| next.iter().any(|line| line.contains(what));
-        assert!(has("Index Cond") && !has("Filter") && !has("Sort"), "{next:#?}");
         SharedContent::at(&address, CLUSTER).await.unwrap().deploy().await.unwrap();
         server.ask(
             database,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_common::ids::{ContentHash, CopyId};
+use hay_common::ids::CopyId;
 use hay_namespace::collect::{Cursor, condemned};
 use hay_namespace::merge::duplicates;
 use hay_namespace::schema::keys::Family;
@@ -101,112 +101,4 @@ fn merger_and_collector_race_uploads_and_deletes_and_no_needle_is_missed_or_left
         while !collect(&filers[0], true).await.is_empty() {}
     });
     assert_eq!(audited(&filers[1], &url).copies, 0, "nothing leaks");
-}
-
-#[test]
-fn the_index_of_shared_contents_lacks_nothing_that_came_while_it_was_brought_in() {
-    let url = Server::shared().database();
-    let database = Address::parse(&url, None).unwrap();
-    let (filers, indexed) = runtime().block_on(async {
-        let filers = filers(&url, 2).await;
-        let index = SharedContent::at(&database, CLUSTER).await.unwrap();
-        let (over, shared) = (AtomicBool::new(false), std::sync::atomic::AtomicU64::new(0));
-        let load = async {
-            let mut n = 0;
-            while !over.load(Ordering::Relaxed) {
-                let content = shared.load(Ordering::Relaxed);
-                for tenant in 0..2 + (content % 3) as u8 {
-                    n += 1;
-                    let wanted = put(&format!("c{content}"), with_copy(content, u128::from(n)));
-                    let done =
-                        filers[n as usize % 2].propose(client(tenant, 9, n, Action::PutFile(wanted))).await;
-                    assert!(matches!(done, Ok(Reply::Client(Ok(_)))), "{done:?}");
-                }
-                while filers[0]
-                    .query(|rows| Ok(duplicates(rows, None, 10_000)?))
-                    .await
-                    .unwrap()
-                    .found
-                    .is_some()
-                {
-                    join(&filers[0]).await;
-                }
-                shared.fetch_add(1, Ordering::Relaxed);
-            }
-        };
-        let steps = async {
-            // Let some contents be merged between every two steps.
-            let more = async || {
-                let from = shared.load(Ordering::Relaxed);
-                while shared.load(Ordering::Relaxed) < from + 5 {
-                    tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-                }
-            };
-            more().await;
-            index.deploy().await.unwrap();
-            more().await;
-            index.fill(&mut |_| ()).await.unwrap();
-            more().await;
-            index.write(&mut |_| ()).await.unwrap();
-            more().await;
-            index.read().await.unwrap();
-            more().await;
-            over.store(true, Ordering::Relaxed);
-        };
-        futures::join!(load, steps);
-        let mut indexed = Vec::new();
-        for tenant in 0..TENANTS {
-            let id = TenantId::from_random(u128::from(tenant) + 1000);
-            indexed.push(index.of(id, "", 10_000).await.unwrap());
-        }
-        (filers, indexed)
-    });
-    let how = How { is_distributed: false, beside: true, together: true };
-    let all = dump(&Stored { url: url.clone(), how, postgres: filers[0].clone(), applied: 0 });
-    for (tenant, indexed) in (0..TENANTS).zip(indexed) {
-        let id = TenantId::from_random(u128::from(tenant) + 1000);
-        let mut held = Vec::new();
-        for (key, own) in rows_of::<OwnRow>(&all, Family::Own) {
-            let others = all.range(keys::holders(own.copy)).count() as u64 - 1;
-            if key[1..17] == *id.as_bytes() && others > 0 {
-                held.push((ContentHash::from_slice(&key[17..]).unwrap().to_string(), others));
-            }
-        }
-        assert_eq!(indexed, held, "tenant {tenant}");
-    }
-}
-
-/// Regression test: the fill must not overwrite a concurrent merge's index row with stale data.
-#[test]
-fn the_index_of_shared_contents_is_filled_while_nobody_works_alone() {
-    let server = Server::shared();
-    let url = server.database();
-    let database = url.rsplit('=').next().unwrap();
-    let address = Address::parse(&url, None).unwrap();
-    runtime().block_on(async {
-        let filers = filers(&url, 1).await;
-        let action = Action::PutFile(put("f", with_copy(1, 1)));
-        assert!(matches!(filers[0].propose(client(1, 9, 1, action)).await, Ok(Reply::Client(Ok(_)))));
-        let index = SharedContent::at(&address, CLUSTER).await.unwrap();
-        index.deploy().await.unwrap();
-        let other = address.connect().await.unwrap();
-        other.batch_execute(&Turn::Alone.lock()).await.unwrap();
-        let filled = std::cell::Cell::new(0);
-        let sharing = async {
-            let waiting = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
-            while filled.get() == 0 && server.ask(database, waiting).is_empty() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            assert_eq!(filled.get(), 0, "it did not wait");
-            let holders = "INSERT INTO copy_holders SELECT copy_id, gen_random_uuid(), value FROM copy_holders";
-            other.batch_execute(holders).await.unwrap();
-            other.batch_execute(UNLOCK).await.unwrap();
-        };
-        let mut progress = |copies: u64| filled.set(filled.get() + copies);
-        let (done, ()) = futures::join!(index.fill(&mut progress), sharing);
-        done.unwrap();
-        assert_eq!(filled.get(), 1);
-    });
-    let shared = "SELECT cardinality(shared_with_tenants) FROM shared_content_index";
-    assert_eq!(server.ask(database, shared), "1", "it has what was there when its turn came");
 }

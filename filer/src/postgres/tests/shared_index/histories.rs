@@ -1,0 +1,291 @@
+//! Random histories of files, grants, shares and namespaces. The expected index comes from the permission
+//! model: every tenant tries to read every file and to import every share.
+
+use hay_common::ids::{ImportId, PrincipalId};
+use hay_namespace::model::market::{code, share_id};
+use hay_namespace::model::spaces::{SPACE, admit, create, dismiss, join, space};
+use hay_namespace::moves::Tree;
+use hay_namespace::query::{WantedChunks, resolve};
+use hay_namespace::rows::{At, Order, Walk};
+use hay_namespace::schema::shares::{Hidden, SharingAnswer};
+use hay_namespace::shares::{ImportShared, Sharing, SharingChange};
+use hay_namespace::spaces::SpaceDeed;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+const TENANTS: u8 = 4;
+/// A tenant that is never named, and so has access only to what is public.
+const OUTSIDER: u8 = TENANTS + 1;
+const DIRECTORIES: [&str; 5] = ["", "a/", "a/b/", "c/", "c/a/"];
+
+/// The token and the principal of a tenant's second key.
+fn second_key(n: u8) -> (TokenHash, PrincipalId) {
+    (TokenHash([n + 50; 32]), PrincipalId::from_random(u128::from(n) << 20))
+}
+
+fn entries(rows: &dyn Rows, tree: u8) -> Vec<(String, EntryRow)> {
+    let (mut found, all) = (Vec::new(), keys::under(keys::entry(of(tree), b"")));
+    let mut visit = |key: &[u8], value: &[u8]| {
+        found.push((String::from_utf8(keys::entry_path(key).to_vec()).unwrap(), EntryRow::decode(value)?));
+        Ok(Walk::On)
+    };
+    Tree::of(rows, of(tree)).unwrap().walk(&all, Order::Forward, &mut visit).unwrap();
+    found
+}
+
+struct History<'e> {
+    market: Market<'e>,
+    random: StdRng,
+    /// The owner of each share, by number.
+    shares: Vec<u8>,
+    unfinished_imports: Vec<(u8, ImportId)>,
+    has_namespace: bool,
+}
+
+impl History<'_> {
+    fn tenant(&mut self) -> u8 {
+        self.random.random_range(1..=TENANTS)
+    }
+
+    fn existing(&mut self, tree: u8) -> String {
+        let all = view(self.market.engine, |rows| entries(rows, tree));
+        all.choose(&mut self.random).map(|(path, _)| path.clone()).unwrap_or_default()
+    }
+
+    fn new_path(&mut self) -> String {
+        format!("{}{}", DIRECTORIES.choose(&mut self.random).unwrap(), self.random.random_range(0..3))
+    }
+
+    fn expiry(&mut self) -> Option<u64> {
+        self.random.random_ratio(1, 4).then(|| self.market.wall_ms + self.random.random_range(1..60_000))
+    }
+
+    fn grantee(&mut self) -> Grantee {
+        let n = self.tenant();
+        match self.random.random_range(0..6) {
+            0 => Grantee::Everybody,
+            1 => Grantee::Key { tenant: of(n).to_string(), principal: second_key(n).1 },
+            _ => tenant_named(n),
+        }
+    }
+
+    /// Changes a file, directory or grant. Many commands are refused, which must change nothing.
+    fn change_tree(&mut self, step: u64) {
+        let n = self.tenant();
+        let tree = if self.random.random_ratio(1, 5) { SPACE } else { n };
+        let (path, ids) = (self.existing(tree), u128::from(step) << 104);
+        let action = match self.random.random_range(0..14) {
+            0..=5 => {
+                let path = if self.random.random_ratio(1, 4) { path } else { self.new_path() };
+                let file = put(&path, with_copy(self.random.random_range(0..25), ids));
+                Action::PutFile(PutFile {
+                    entry_id: EntryId::from_random(ids),
+                    directory_seed: ids + 1,
+                    ..file
+                })
+            }
+            6 => delete(&path, true),
+            7 | 8 => Action::Rename(Rename {
+                to: if path.ends_with('/') { format!("{}d/", self.new_path()) } else { self.new_path() },
+                from: path,
+                replace: true,
+                condition: Condition::default(),
+                directory_seed: ids,
+                at_once: *[1, 100].choose(&mut self.random).unwrap(),
+                idempotency: None,
+            }),
+            9 | 10 => {
+                let change = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: self.expiry() };
+                Action::Permit(Permit { path, to: self.grantee(), change, idempotency: None })
+            }
+            _ => {
+                let granted = view(self.market.engine, |rows| entries(rows, tree));
+                let granted: Vec<_> = granted.into_iter().filter(|(_, entry)| entry.is_granted()).collect();
+                let Some((path, _)) = granted.choose(&mut self.random) else { return };
+                for _ in 0..3 {
+                    let action = revoke(path.trim_end_matches('/'), self.grantee());
+                    let _ = self.market.act_in(n, tree, action);
+                }
+                return;
+            }
+        };
+        let _ = self.market.act_in(n, tree, action);
+    }
+
+    fn change_shares(&mut self, step: u64) {
+        let n = self.tenant();
+        let share =
+            self.random.random_range(self.shares.len().saturating_sub(4)..self.shares.len().max(1)) as u8;
+        match self.random.random_range(0..7) {
+            0 | 1 => {
+                let wanted = CreateShare {
+                    allowed: (0..self.random.random_range(0..3))
+                        .map(|_| format!("t{}", self.tenant()))
+                        .collect(),
+                    expires_ms: self.expiry(),
+                    max_imports: self.random.random_ratio(1, 3).then_some(1),
+                    keep: self.random.random_ratio(1, 5),
+                    ..share_of(&self.existing(n), self.shares.len() as u8)
+                };
+                self.shares.extend(self.market.share(n, wanted).ok().map(|()| n));
+            }
+            2..=4 => {
+                let target = format!("{}i{step}", DIRECTORIES.choose(&mut self.random).unwrap());
+                if let Ok((import, _, true)) = self.market.import_by(n, share, &target, (None, 3)) {
+                    self.unfinished_imports.push((n, import));
+                }
+            }
+            5 => drop(self.unfinished_imports.pop().map(|(n, import)| self.market.go_on(n, import, 100))),
+            _ => drop(self.shares.get(usize::from(share)).map(|owner| self.market.revoke(*owner, share))),
+        }
+    }
+
+    fn change_tenants(&mut self, step: u64) {
+        let (n, is_late) = (self.tenant(), step > 120);
+        let administer = |change| Action::Administer(Administer { change, idempotency: None });
+        let (token, action) = match self.random.random_range(0..14) {
+            _ if !self.has_namespace => (token(1), create("lab", of(SPACE), &[(2, None), (3, None)], step)),
+            0..=2 => (token(1), admit("lab", n, Some(Relation::EDITOR), step)),
+            3..=5 => (token(n), join("lab", step)),
+            6 => (token(1), dismiss("lab", n)),
+            7 => (TOKEN, administer(Change::SuspendTenant { tenant: of(2) })),
+            8 => (TOKEN, administer(Change::RevokeKey { tenant: of(n), name: "second".to_owned() })),
+            9 if is_late => (TOKEN, administer(Change::DeleteTenant { tenant: of(TENANTS) })),
+            10 if is_late => (token(1), space("lab", SpaceDeed::Delete)),
+            _ => (TOKEN, administer(Change::ResumeTenant { tenant: of(2) })),
+        };
+        self.has_namespace = true;
+        let _ = self.market.by(token, action);
+    }
+
+    fn act(&mut self, step: u64) {
+        match self.random.random_range(0..20) {
+            0..=10 => self.change_tree(step),
+            11..=15 => self.change_shares(step),
+            16 | 17 => self.change_tenants(step),
+            18 => {
+                let tenant = of(self.tenant());
+                self.market.op(Op::Carry { tenant, entries: 2 });
+            }
+            _ => {
+                self.market.wall_ms += self.random.random_range(0..30_000);
+                if self.random.random() {
+                    self.market.op(Op::Tick);
+                    self.market.op(Op::Expire);
+                }
+            }
+        }
+    }
+
+    /// Returns the contents, with their owners, that tenant `n` can read or import.
+    fn reachable(&mut self, rows: &MemoryRows, n: u8) -> BTreeSet<(String, TenantId)> {
+        let (mut found, wall_ms) = (BTreeSet::new(), self.market.wall_ms);
+        for tree in (1..=TENANTS).chain([SPACE]) {
+            for (path, entry) in entries(rows, tree) {
+                let reads = |token| {
+                    let caller = Caller { token, tree: Some(of(tree)) };
+                    code(resolve(&At { rows, clock_ms: wall_ms }, caller, &path, WantedChunks::default()))
+                        .is_ok()
+                };
+                let from =
+                    (0..).zip(&self.shares).find(|(share, _)| Some(share_id(*share)) == entry.came_by());
+                let owner = of(from.map_or(tree, |(_, owner)| *owner));
+                // A tenant's own files do not count, nor do imports from a deleted tenant.
+                let counts = (tree != n || from.is_some()) && rows.contains_key(&keys::tenant(owner));
+                if counts && (reads(token(n)) || reads(second_key(n).0)) {
+                    found.extend(entry.content.hash().map(|hash| (hash.to_string(), owner)));
+                }
+            }
+        }
+        for (share, owner) in (0..).zip(self.shares.clone()) {
+            let (import, reference) = (ImportId::from_random(u128::MAX / 3), Hidden([share; 32]));
+            let wanted = ImportShared {
+                import,
+                reference,
+                password: None,
+                target: "probe".to_owned(),
+                at_once: 1_000,
+            };
+            let action =
+                Action::Sharing(Sharing { change: SharingChange::Import(wanted), idempotency: None });
+            let command = ClientCommand { token: token(n), ..self.market.command(action) };
+            let mut trial = rows.clone();
+            let reply = Engine::apply(&mut trial, &[Proposal { wall_ms, op: Op::Client(command) }]).remove(0);
+            if matches!(reply, Reply::Client(Ok(Answer::Sharing(SharingAnswer::Imported { .. })))) {
+                let imported = entries(&trial, n).into_iter().filter(|(path, _)| path.starts_with("probe"));
+                found.extend(
+                    imported.filter_map(|(_, entry)| Some((entry.content.hash()?.to_string(), of(owner)))),
+                );
+            }
+        }
+        found
+    }
+
+    /// Compares the index with the permission model, and returns the share types in it.
+    fn check(&mut self, index: &Index) -> Vec<String> {
+        let (rows, indexed) = (dump(self.market.engine), index.rows());
+        // Suspended and deleted tenants can try nothing.
+        let is_active = |n: &u8| {
+            read::<TenantRow>(&rows, &keys::tenant(of(*n)))
+                .unwrap()
+                .is_some_and(|row| row.suspended_ms.is_none())
+        };
+        for n in (1..=OUTSIDER).filter(is_active) {
+            let given = indexed.iter().filter(|((_, owner), (share_type, tenants))| {
+                *owner != of(n) && (share_type == "public" || tenants.contains(&of(n)))
+            });
+            assert_eq!(
+                given.map(|(key, _)| key.clone()).collect::<BTreeSet<_>>(),
+                self.reachable(&rows, n),
+                "t{n}"
+            );
+        }
+        for ((_, owner), (share_type, tenants)) in &indexed {
+            assert_eq!(share_type == "consortium", *owner == of(SPACE));
+            assert!(!tenants.contains(owner) && (share_type == "public" || !tenants.is_empty()));
+        }
+        indexed.into_values().map(|(share_type, _)| share_type).collect()
+    }
+}
+
+/// Runs one history, and returns the share types that occurred.
+fn run(seed: u64) -> BTreeSet<String> {
+    let (mut engine, index) = database(seed % 4 == 3);
+    let (mut market, mut seen) = (Market::open(&mut engine, OUTSIDER), BTreeSet::new());
+    for n in 1..=TENANTS {
+        let ((token, principal), name) = (second_key(n), "second".to_owned());
+        market
+            .administer(Change::CreateKey { tenant: of(n), name, principal, token, access: Access::Read })
+            .unwrap();
+    }
+    let random = StdRng::seed_from_u64(seed);
+    let mut history =
+        History { market, random, shares: Vec::new(), unfinished_imports: Vec::new(), has_namespace: false };
+    let enabled_at = 1 + seed % 2 * 80;
+    for step in 1..=200 {
+        history.act(step);
+        if step == enabled_at {
+            runtime().block_on(index.take_steps());
+        }
+        // Jobs are often still unfinished when the next command arrives.
+        if step < enabled_at || history.random.random_ratio(3, 4) {
+            index.step(history.market.wall_ms);
+            continue;
+        }
+        while !matches!(history.market.op(Op::ClearTenants), Reply::Swept { done: 0, .. }) {}
+        index.finish_jobs(history.market.wall_ms);
+        seen.extend(history.check(&index));
+    }
+    seen
+}
+
+#[test]
+fn the_index_agrees_with_the_permission_model_in_random_histories() {
+    let seeds = 0..hay_simulated_disk::seed_count(24);
+    let run = |seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
+    let seen: BTreeSet<String> = seeds.flat_map(run).collect();
+    assert_eq!(Vec::from_iter(seen), ["consortium", "explicit", "public"]);
+}
