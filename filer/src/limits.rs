@@ -117,8 +117,10 @@ pub const SHARED_INDEX_POLL: Duration = Duration::from_secs(1);
 pub const SHARED_INDEX_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Rows fetched per query during a large scan.
 pub const POSTGRES_PAGE_ROWS_MAX: usize = 1_024;
-/// Timeout for establishing a connection.
+/// The default of `connect_timeout`: how long one host may take to complete a connection or a health check.
 pub const POSTGRES_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between the health checks of a host that has open connections.
+pub const POSTGRES_HEALTH_CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Timeout for a statement, including lock waits, and for an idle open transaction.
 pub const POSTGRES_STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle time after which both ends of a connection start sending TCP keepalives.

@@ -7,6 +7,8 @@ use hay_namespace::rows::RowsError;
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 
+use super::connect::{ConnectError, PoolError};
+
 /// Why a transaction failed.
 #[derive(Debug)]
 pub(super) enum Failed {
@@ -55,10 +57,11 @@ impl From<RowsError> for Failed {
     }
 }
 
-impl From<deadpool_postgres::PoolError> for Failed {
-    fn from(error: deadpool_postgres::PoolError) -> Self {
+impl From<PoolError> for Failed {
+    fn from(error: PoolError) -> Self {
         match &error {
-            deadpool_postgres::PoolError::Backend(source) => Self::of(source),
+            PoolError::Backend(ConnectError { refusal: Some(refusal), .. }) => Self::of(refusal),
+            PoolError::Backend(source) => Self::Gone(source.to_string()),
             _ => Self::Gone(error.to_string()),
         }
     }

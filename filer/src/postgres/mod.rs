@@ -35,7 +35,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
-use deadpool_postgres::{Object, Pool};
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, TenantId};
@@ -50,8 +49,8 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use crate::limits::{HOT_ROWS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
 
 pub(crate) use self::bulk::{Bulk, Holds};
-use self::connect::worked_on;
 pub use self::connect::{Address, AddressError};
+use self::connect::{Object, Pool, worked_on};
 use self::failure::{Failed, told};
 use self::lanes::{Lanes, Waiting};
 use self::lease::Fence;

@@ -2,28 +2,33 @@
 //! disk.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_common::disk::SharedDisk;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::space::describe_full;
 
 /// Tracks whether free space is above the reserve.
 pub(crate) struct Reserve {
     disk: SharedDisk,
     dir: PathBuf,
     reserve_bytes: u64,
+    free_bytes: AtomicU64,
     full: AtomicBool,
 }
 
 impl Reserve {
     pub fn of(disk: SharedDisk, dir: PathBuf, reserve_bytes: u64) -> Self {
-        Self { disk, dir, reserve_bytes, full: AtomicBool::new(false) }
+        Self { disk, dir, reserve_bytes, free_bytes: AtomicU64::new(0), full: AtomicBool::new(false) }
     }
 
     /// Measures the free space, blocking the thread.
     pub fn look(&self) {
         let full = match self.disk.space(&self.dir) {
-            Ok(space) => space.free < self.reserve_bytes,
+            Ok(space) => {
+                self.free_bytes.store(space.free, Ordering::Relaxed);
+                space.free < self.reserve_bytes
+            }
             Err(error) => {
                 // Treat unknown free space as a full disk.
                 tracing::warn!(%error, dir = %self.dir.display(), "free space can't be told");
@@ -46,10 +51,9 @@ impl Reserve {
     /// Returns `storage_full` if free space was below the reserve at the last measurement.
     pub fn check(&self) -> Result<(), Failure> {
         if self.full.load(Ordering::Relaxed) {
-            return Err(Failure::new(
-                ErrorCode::StorageFull,
-                "the filer's disk has reached its free-space reserve: delete files or add space",
-            ));
+            let text =
+                describe_full("the filer", self.free_bytes.load(Ordering::Relaxed), self.reserve_bytes);
+            return Err(Failure::new(ErrorCode::StorageFull, text));
         }
         Ok(())
     }

@@ -1,0 +1,222 @@
+//! Fails over between the database's hosts, including past one that accepts connections and then hangs.
+//!
+//! The driver's own timeout covers only the TCP handshake, and keepalives are answered by the kernel of a hung
+//! host. Statements cannot have a deadline on this side either, because a commit may wait for a standby for any
+//! time. So each address in use gets a health check on a connection of its own. If that goes unanswered, all
+//! connections to the address are closed, and their users retry as after any lost connection.
+
+use std::collections::HashMap;
+use std::future::pending;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use deadpool_postgres::ClientWrapper;
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tokio::net::lookup_host;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Error, NoTls};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::options::{Host, Settings};
+use super::tls;
+use crate::limits::POSTGRES_HEALTH_CHECK_EVERY;
+use crate::postgres::OpenError;
+use crate::postgres::failure::told;
+
+/// No host completed a connection.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{}", attempts.join("; "))]
+pub(in crate::postgres) struct ConnectError {
+    /// Each host that was tried, and why it failed.
+    attempts: Vec<String>,
+    /// The last error that a server itself reported, such as a wrong password.
+    pub refusal: Option<Error>,
+}
+
+impl ConnectError {
+    fn add(&mut self, host: &Host, reason: &str) {
+        let attempt = format!("host {host}: {reason}");
+        // A name's addresses often fail alike.
+        if !self.attempts.contains(&attempt) {
+            self.attempts.push(attempt);
+        }
+    }
+
+    fn add_error(&mut self, host: &Host, error: Error) {
+        let requirement = tls::requirement(&error).map(|text| format!("; {text}")).unwrap_or_default();
+        self.add(host, &format!("{}{requirement}", told(&error)));
+        if error.code().is_some() {
+            self.refusal = Some(error);
+        }
+    }
+}
+
+impl From<ConnectError> for OpenError {
+    fn from(error: ConnectError) -> Self {
+        Self::Database(error.to_string())
+    }
+}
+
+/// The index of a host, and one of its addresses unless it is a Unix socket.
+type Endpoint = (usize, Option<IpAddr>);
+
+/// The database's hosts and what is known about them.
+pub(super) struct Hosts {
+    pub settings: Settings,
+    /// The index of the host to try first, so that only one connection waits for a hung host.
+    first: AtomicUsize,
+    /// The address that last hung. It is tried after its host's other addresses.
+    hung: Mutex<Option<IpAddr>>,
+    /// The endpoints that have a health check. Dropping the sender closes an endpoint's connections.
+    monitored: Mutex<HashMap<Endpoint, watch::Sender<()>>>,
+}
+
+impl Hosts {
+    pub fn new(settings: Settings) -> Self {
+        Self { settings, first: AtomicUsize::new(0), hung: Mutex::default(), monitored: Mutex::default() }
+    }
+
+    /// Connects to the first host that allows writes, and runs `setup` there.
+    pub async fn connect(self: &Arc<Self>, setup: &str) -> Result<ClientWrapper, ConnectError> {
+        let Settings { hosts, timeout: limit, balances, .. } = &self.settings;
+        let mut failed = ConnectError::default();
+        let first = self.first.load(Ordering::Relaxed);
+        for (index, host) in hosts.iter().enumerate().cycle().skip(first).take(hosts.len()) {
+            let addresses = self.resolve(host).await.unwrap_or_else(|reason| {
+                failed.add(host, &reason);
+                Vec::new()
+            });
+            for address in addresses {
+                let attempt = async {
+                    let link = self.open((index, address), host, true).await?;
+                    link.batch_execute(setup).await.map(|()| link)
+                };
+                match timeout(*limit, Box::pin(attempt)).await {
+                    Ok(Ok(link)) => {
+                        if !failed.attempts.is_empty() && index != first {
+                            tracing::warn!(%host, skipped = %failed, "using another database host");
+                        }
+                        self.prefer(index + usize::from(*balances));
+                        return Ok(link);
+                    }
+                    Ok(Err(error)) => failed.add_error(host, error),
+                    Err(_) => {
+                        // Note it now, because the caller may give up before the next host answers.
+                        self.avoid((index, address));
+                        failed
+                            .add(host, &format!("no answer within {} s (connect_timeout)", limit.as_secs()));
+                    }
+                }
+            }
+        }
+        Err(failed)
+    }
+
+    fn prefer(&self, index: usize) {
+        self.first.store(index % self.settings.hosts.len(), Ordering::Relaxed);
+    }
+
+    fn avoid(&self, (index, address): Endpoint) {
+        self.prefer(index + 1);
+        *self.hung.lock() = address;
+    }
+
+    async fn resolve(&self, host: &Host) -> Result<Vec<Option<IpAddr>>, String> {
+        if host.is_unix_socket() || host.address.is_some() {
+            return Ok(vec![host.address]);
+        }
+        let found = timeout(self.settings.timeout, lookup_host((host.name.as_str(), host.port))).await;
+        let found = found.map_err(|_| "the name lookup timed out".to_owned())?;
+        let mut addresses: Vec<_> =
+            found.map_err(|error| error.to_string())?.map(|at| Some(at.ip())).collect();
+        let hung = *self.hung.lock();
+        addresses.sort_by_key(|address| *address == hung);
+        Ok(addresses)
+    }
+
+    /// Connects to one endpoint, without a timeout.
+    async fn open(
+        self: &Arc<Self>,
+        at: Endpoint,
+        host: &Host,
+        is_monitored: bool,
+    ) -> Result<ClientWrapper, Error> {
+        let mut config = self.settings.config.clone();
+        config.host(&host.name).port(host.port);
+        if let Some(address) = at.1 {
+            config.hostaddr(address);
+        }
+        // Connection errors are reported by the pending statement. Like libpq, use no TLS on Unix sockets.
+        let (client, connection) = match self.settings.tls.clone().filter(|_| !host.is_unix_socket()) {
+            None => {
+                let (client, connection) = config.ssl_mode(SslMode::Disable).connect(NoTls).await?;
+                (client, connection.boxed())
+            }
+            Some(tls) => {
+                let tls = MakeRustlsConnect::new(tls);
+                let (client, connection) = config.ssl_mode(SslMode::Require).connect(tls).await?;
+                (client, connection.boxed())
+            }
+        };
+        let health = is_monitored.then(|| self.subscribe(at));
+        let hung = async {
+            match health {
+                Some(mut health) => _ = health.changed().await,
+                None => pending().await,
+            }
+        };
+        let task = tokio::spawn(async {
+            tokio::select! {
+                _ = connection => {}
+                () = hung => {}
+            }
+        });
+        Ok(ClientWrapper::new(client, task))
+    }
+
+    /// Returns a channel that closes if the endpoint hangs. Starts its health check if there is none.
+    fn subscribe(self: &Arc<Self>, at: Endpoint) -> watch::Receiver<()> {
+        let start = || {
+            tokio::spawn(self.clone().monitor(at));
+            watch::Sender::new(())
+        };
+        self.monitored.lock().entry(at).or_insert_with(start).subscribe()
+    }
+
+    /// Checks an endpoint until it hangs or has no connections left.
+    async fn monitor(self: Arc<Self>, at: Endpoint) {
+        let Some(host) = self.settings.hosts.get(at.0) else { return };
+        let mut link: Option<ClientWrapper> = None;
+        loop {
+            sleep(POSTGRES_HEALTH_CHECK_EVERY).await;
+            if self.forget_if_unused(at) {
+                return;
+            }
+            // An error is an answer too. The other connections get their own errors.
+            let mut check = pin!(async {
+                match link.as_ref().filter(|link| !link.is_closed()) {
+                    Some(link) => _ = link.batch_execute("SELECT 1").await,
+                    None => link = Box::pin(self.open(at, host, false)).await.ok(),
+                }
+            });
+            // Wait in two halves, so that one stall of this process is not blamed on the host.
+            let half = self.settings.timeout / 2;
+            if timeout(half, &mut check).await.is_err() && timeout(half, &mut check).await.is_err() {
+                tracing::warn!(%host, "database host does not answer; closing its connections");
+                self.avoid(at);
+                self.monitored.lock().remove(&at);
+                return;
+            }
+        }
+    }
+
+    fn forget_if_unused(&self, at: Endpoint) -> bool {
+        let mut monitored = self.monitored.lock();
+        monitored.get(&at).is_none_or(watch::Sender::is_closed) && monitored.remove(&at).is_some()
+    }
+}
