@@ -6,6 +6,7 @@ mod chores;
 mod database;
 mod deaths;
 mod downloads;
+mod empty_start;
 mod filers;
 mod files;
 mod full;
@@ -19,6 +20,7 @@ mod repairs;
 mod restarts;
 mod rot;
 mod strays;
+mod unreadable;
 
 use crate::harness::{Cluster, Pattern, Shape, heavy, seed};
 

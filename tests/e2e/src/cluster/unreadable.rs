@@ -1,0 +1,75 @@
+//! The status, the log and exit codes show what makes data in volumes unreadable.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::empty_start::{logs, store};
+use super::members::admin;
+use crate::harness::{
+    Cluster, Pattern, START_WITHIN, Server, Shape, Start, cluster_turn, eventually, hay, seed,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_a_lost_only_replica_degrades_the_status() {
+    let _turn = cluster_turn().await;
+    let mut cluster = Cluster::start(Shape { filers: 1, gateways: 1, ..Shape::FILERS }).await;
+    store(&cluster).await;
+    admin(&cluster, &["cluster", "status"]).ok();
+    cluster.process("volume-server-1").kill();
+    cluster.wipe("volume-server-1");
+    cluster.start_all();
+    eventually("the status is degraded", START_WITHIN, || {
+        let status = cluster.status();
+        if status["degraded"] == true && status["ready"] == true { Ok(()) } else { Err(status.to_string()) }
+    });
+    let status = admin(&cluster, &["cluster", "status"]);
+    assert_eq!(status.code, Some(1));
+    for words in ["state       degraded", "no intact replica is available"] {
+        assert!(status.text().contains(words), "{}", status.text());
+    }
+    admin(&cluster, &["volume", "repair", "--all", "--yes"]).fails_naming(&["bring one back"]);
+    // Other data can be stored and read, so probes must keep passing.
+    admin(&cluster, &["wait"]).ok();
+    logs(&mut cluster, "master-1", "volumes are unreadable");
+}
+
+#[tokio::test]
+async fn verify_fails_for_a_corrupt_journal_or_state_file() {
+    let mut start = Start::unstaged();
+    start.args.extend(["--gc-grace".into(), "1s".into()]);
+    let mut server = Server::start_with(start);
+    let credentials = server.credentials();
+    let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", credentials.to_str().unwrap())]);
+    // Each volume gets too little garbage to be compacted.
+    for n in 0..40 {
+        server.api().put(&n.to_string(), Pattern::new(seed().wrapping_add(n), 1_000).bytes()).await.ok();
+    }
+    let listed = run(&["volume", "list", "--json"]).ok().json();
+    let id = |volume: &Value| volume["id"].to_string();
+    let ids: Vec<String> = listed["volumes"].as_array().unwrap().iter().map(id).collect();
+    let seal = ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str));
+    run(&seal.collect::<Vec<_>>()).ok();
+    server.api().delete("0").await.ok();
+    let (journal, mut bytes) = eventually("the deletion is in a journal", START_WITHIN, || {
+        let files = fs::read_dir(server.dir().join("volume")).unwrap().map(|entry| entry.unwrap().path());
+        let mut journals = files.filter(|path| path.extension().is_some_and(|ending| ending == "tombstones"));
+        let path = journals.next().ok_or("there is no journal")?;
+        let bytes = fs::read(&path).unwrap();
+        if bytes.is_empty() { Err("it is empty".to_owned()) } else { Ok((path, bytes)) }
+    });
+    let id = journal.file_stem().unwrap().to_str().unwrap().trim_start_matches('0');
+    let finds = |words: &str| {
+        let ran = run(&["volume", "verify", id, "--wait"]);
+        assert!(ran.code == Some(1) && ran.text().contains(words), "{ran:?}\n{}", ran.text());
+    };
+
+    fs::write(journal.with_extension("state"), "corrupt").unwrap();
+    finds("the state file was corrupt");
+    run(&["volume", "verify", id, "--wait"]).ok();
+
+    bytes[8] ^= 1;
+    fs::write(&journal, bytes).unwrap();
+    finds("the deletion journal is corrupt");
+    assert!(server.stop().success());
+}
