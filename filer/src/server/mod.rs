@@ -250,6 +250,7 @@ async fn start_group(
 ) -> Result<Group, hay_consensus::StartError> {
     let dir = config.dir.join("raft");
     let sized = |group: GroupConfig| GroupConfig {
+        bootstrap_check: config.bootstrap_check.clone(),
         durability: config.durability,
         segment_bytes: config.log_segment_bytes,
         state_version: config.state_version,
