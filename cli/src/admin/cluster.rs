@@ -9,7 +9,11 @@ use serde_json::Value;
 use super::fields::{at, list, size, table, text};
 use super::members::lacks;
 
-/// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is not ready.
+/// The state of a cluster that accepts requests and can read all of its data.
+const READY: &str = "ready";
+
+/// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is not ready or some
+/// data is unreadable.
 pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
     let status = match context.client.cluster().await {
         Ok(status) => status,
@@ -23,7 +27,7 @@ pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
     } else {
         print(context.out, &status)?;
     }
-    Ok(if status.get("ready") == Some(&Value::Bool(true)) { Exit::Ok } else { Exit::Failed })
+    Ok(if readiness(&status) == READY { Exit::Ok } else { Exit::Failed })
 }
 
 /// Adds the gateway's public readiness report to `error`. The status needs a filer for authentication, so it
@@ -225,7 +229,9 @@ fn without_new_volumes(status: &Value) -> Vec<String> {
 
 fn readiness(status: &Value) -> String {
     if status.get("ready").and_then(Value::as_bool) == Some(true) {
-        return "ready".to_owned();
+        let is_degraded = status.get("degraded").and_then(Value::as_bool) == Some(true);
+        return if is_degraded { "degraded (some data is unreadable; see the warnings)" } else { READY }
+            .to_owned();
     }
     let reasons: Vec<String> = list(status, &["not_ready"])
         .iter()

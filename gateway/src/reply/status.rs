@@ -22,6 +22,8 @@ pub(crate) struct StatusJson {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) ready: bool,
     pub(crate) not_ready: Vec<NotReadyJson>,
+    /// Some stored data is unreadable, although the cluster may be ready. `warnings` gives the causes.
+    pub(crate) degraded: bool,
     pub(crate) warnings: Option<Vec<String>>,
     pub(crate) durability: Option<String>,
     /// The configured number of replicas.

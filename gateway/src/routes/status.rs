@@ -61,6 +61,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,
+        degraded: cluster.is_some_and(|status| status.degraded),
         warnings,
         durability: filer.map(|status| status.durability.clone()),
         replicas: cluster.map(|status| status.replicas),

@@ -385,7 +385,7 @@ impl Cluster {
             hay(&["--server", &self.url(0), "--token", &self.token, "--json", "cluster", "status"], &[]);
         let status = ran.json();
         let ready = status["ready"].as_bool().unwrap_or_else(|| panic!("no status: {status} {}", ran.stderr));
-        assert_eq!(ran.code, Some(i32::from(!ready)), "{status}");
+        assert_eq!(ran.code, Some(i32::from(!ready || status["degraded"] == true)), "{status}");
         status
     }
 }
