@@ -173,6 +173,8 @@ pub const AUDIT_READS_WAITING_MAX: usize = 4_096;
 pub const AUDIT_READS_KNOWN_MAX: usize = 16 * 1_024;
 /// Delay between the first denial and writing the accumulated denials.
 pub const AUDIT_DENIALS_GATHERED: Duration = Duration::from_secs(1);
+/// Denial records written by one command.
+pub const AUDIT_DENIALS_PER_COMMAND_MAX: usize = 64;
 /// Minimum interval between writes of denials.
 pub const AUDIT_DENIALS_EVERY: Duration = Duration::from_secs(60);
 /// How long a stopping filer tries to write its pending denials.

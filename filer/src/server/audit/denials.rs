@@ -11,11 +11,9 @@ use hay_namespace::permissions::is_hidden_denial;
 use hay_namespace::rows::Rows;
 
 use super::Auditing;
-use crate::limits::AUDIT_DENIALS_KEPT_MAX;
+use crate::limits::{AUDIT_DENIALS_KEPT_MAX, AUDIT_DENIALS_PER_COMMAND_MAX};
 use crate::server::core::Core;
 use crate::store::Effort;
-
-const AUDIT_DENIALS_PER_COMMAND_MAX: usize = 64;
 
 /// Returns the outcome to record, if `failure` is a denial.
 fn outcome(attempt: Attempt, failure: &Failure) -> Option<Outcome> {
