@@ -42,6 +42,10 @@ groups:
         expr: hay_filer_staged_bytes > 32 * 1024 * 1024
         for: 30m
         annotations: {summary: "Staged small files are not being packed into volumes", read: "docs/operations/configuration.md#small-file-staging"}
+      - alert: HaystoreMasterKeyUnusable
+        expr: hay_gateway_master_keys_unusable > 0
+        for: 2m
+        annotations: {summary: "Gateway {{ $labels.instance }} cannot use a master key, so encrypted files cannot be read", read: "docs/encryption.md#checking-the-master-keys"}
       - alert: HaystoreStrangersCall
         expr: increase(hay_rpc_strangers_total[15m]) > 0
         for: 15m
