@@ -126,6 +126,10 @@ pub struct Args {
     /// Source of the master key for encryption at rest.
     #[command(flatten)]
     pub master_key: MasterKeyFlags,
+    /// Master keys that are permanently lost, as `hay encryption status` names them. They no longer count as
+    /// a failure
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', env = "HAY_LOST_MASTER_KEYS")]
+    pub lost_master_keys: Vec<String>,
     /// Number of worker threads; 0 uses one per core
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub workers: usize,

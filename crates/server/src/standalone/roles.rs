@@ -157,6 +157,7 @@ impl Roles {
             oidc: args.oidc.config()?,
             compress: args.compress == CompressFlag::Auto,
             masters: args.master_key.keys()?,
+            lost_master_keys: args.lost_master_keys.clone(),
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
             aside_dir: Some(directory.join("gateway").join("aside")),
             free_space_reserve_bytes: reserve_bytes,
