@@ -62,6 +62,8 @@ pub const CHORE_BYTES_PER_S: u64 = 32 * MIB as u64;
 pub const CHORE_REST_FACTOR: u32 = 2;
 /// How often the volumes are checked for due background jobs.
 pub const CHORES_LOOK: Duration = Duration::from_secs(60);
+/// Like `CHORES_LOOK`, while the disk is nearly full.
+pub const CHORES_POLL_WHEN_FULL: Duration = Duration::from_secs(1);
 /// The initial retry delay of a failed background job. It doubles with each failure, unless the job only
 /// lacked free space.
 pub const CHORE_AGAIN: Duration = Duration::from_secs(60);

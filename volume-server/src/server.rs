@@ -192,7 +192,7 @@ impl VolumeServer {
     pub fn ready(&self) -> Result<(), String> {
         self.ready_to_read()?;
         if !self.store.has_room() {
-            return Err("the disk is full up to its reserve".to_owned());
+            return Err(self.store.describe_full());
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Turn, Undone};
 use crate::grpc::copy::{self, Name, Page};
 use crate::limits::COMPACT_DAMAGED_MAX;
-use crate::store::{CompactError, Compacted, Lacking, Next, StoreError};
+use crate::store::{CompactError, Compacted, Lacking, Next, Store, StoreError};
 
 /// Returns a description of the result.
 pub(super) async fn run(turn: &Turn<'_>) -> Result<String, Undone> {
@@ -30,12 +30,12 @@ async fn compact(turn: &Turn<'_>) -> Result<String, Undone> {
             .into());
         }
     }
-    turn.blocking(move |store| store.begin_compaction(id)).await?.map_err(not_begun)?;
+    turn.blocking(move |store| store.begin_compaction(id)).await?.map_err(undone)?;
     let mut is_mended = false;
     loop {
         let began = turn.now();
         let step = turn.blocking(|store| store.compact()).await?;
-        let Compacted { moved_bytes, done_bytes, of_bytes, next } = step.map_err(in_words)?;
+        let Compacted { moved_bytes, done_bytes, of_bytes, next } = step.map_err(undone)?;
         match next {
             Next::Step => {}
             Next::Over(freed_bytes) => {
@@ -44,6 +44,8 @@ async fn compact(turn: &Turn<'_>) -> Result<String, Undone> {
                     let reason = error.in_words();
                     tracing::warn!(volume = %id, reason, "what is left of a volume that is gone stays for now");
                 }
+                // The next compaction may need the space that this one has freed.
+                turn.blocking(Store::refresh_space).await?;
                 return Ok(format!("{freed_bytes} bytes are free again"));
             }
             Next::Mend(lacking) if !is_mended => {
@@ -65,7 +67,7 @@ fn in_words(error: CompactError) -> String {
     error.in_words()
 }
 
-fn not_begun(error: CompactError) -> Undone {
+fn undone(error: CompactError) -> Undone {
     let no_room_for = match &error {
         CompactError::Store(StoreError::NoRoom { lacking, .. }) => Some(*lacking),
         _ => None,

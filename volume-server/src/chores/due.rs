@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
+use hay_common::space::is_worth_reclaiming;
 
 use super::Chore;
 use super::ledger::Ledger;
@@ -14,6 +15,8 @@ use crate::store::VolumeInfo;
 pub(super) struct Rules {
     /// A volume is compacted when at least this percentage of its file is garbage.
     pub garbage_percent: u64,
+    /// The disk is so full that much less garbage is enough.
+    pub is_garbage_urgent: bool,
     /// The interval between scrubs of a volume. Zero disables automatic scrubs.
     pub scrub_every: Duration,
 }
@@ -42,7 +45,8 @@ fn compaction(
     let is_due = |info: &&VolumeInfo| {
         let has_garbage = info.garbage_bytes > 0
             && info.garbage_bytes.saturating_mul(100)
-                >= info.size_bytes.saturating_mul(rules.garbage_percent);
+                >= info.size_bytes.saturating_mul(rules.garbage_percent)
+            || rules.is_garbage_urgent && is_worth_reclaiming(info.garbage_bytes, info.size_bytes);
         info.state == VolumeState::Sealed
             && !info.filling
             // After a failed sync, the masters decide where the volume is rebuilt.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hay_common::ids::VolumeId;
 
 use super::{Chore, ChoreState, ChoreStatus, Undone};
-use crate::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
+use crate::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX, CHORES_POLL_WHEN_FULL};
 
 /// The state of one kind of job on one volume.
 struct Entry {
@@ -120,10 +120,10 @@ impl Ledger {
                 entry.failures += 1;
                 entry.again_from = now + pause.min(CHORE_AGAIN_MAX);
             }
-            // Use a fixed delay: space may be freed at any time, and the check is cheap.
+            // Space may be freed at any time, so the delay is fixed. It ends early if deletes shrink the volume.
             Err(Undone { reason, no_room_for: Some(live_bytes) }) => {
                 (entry.status.state, entry.status.result) = (ChoreState::Failed, reason);
-                entry.again_from = now + CHORE_AGAIN;
+                entry.again_from = now + CHORES_POLL_WHEN_FULL;
                 if !self.lacks_room_for(live_bytes, now) {
                     self.no_room_for = Some((live_bytes, now + CHORE_AGAIN));
                 }

@@ -21,7 +21,7 @@ use hay_common::ids::VolumeId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::limits::{CHORE_REST_FACTOR, CHORES_LOOK};
+use crate::limits::{CHORE_REST_FACTOR, CHORES_LOOK, CHORES_POLL_WHEN_FULL};
 use crate::replicate::Replication;
 use crate::server::stopping;
 use crate::store::{Store, StoreConfig};
@@ -115,7 +115,11 @@ impl Chores {
         Arc::new(Self {
             replication,
             clock,
-            rules: Rules { garbage_percent: config.compact_garbage_percent, scrub_every: config.scrub_every },
+            rules: Rules {
+                garbage_percent: config.compact_garbage_percent,
+                is_garbage_urgent: false,
+                scrub_every: config.scrub_every,
+            },
             bytes_per_s: config.chore_bytes_per_s,
             // Poll at least once per scrub interval.
             pause: if config.scrub_every.is_zero() {
@@ -169,11 +173,10 @@ impl Chores {
 
     async fn work(&self) {
         // Let the rest of the startup finish first.
-        let _ = tokio::time::timeout(self.pause, self.wanted.notified()).await;
+        self.idle().await;
         loop {
             let Some((volume, chore)) = self.next() else {
-                // A request and a timeout both lead to another check.
-                let _ = tokio::time::timeout(self.pause, self.wanted.notified()).await;
+                self.idle().await;
                 continue;
             };
             let is_wanted = self.ledger.lock().begin(volume, chore);
@@ -199,6 +202,23 @@ impl Chores {
         }
     }
 
+    /// Waits for a request or the polling interval, which is short while the disk is nearly full.
+    async fn idle(&self) {
+        let filled = async {
+            loop {
+                tokio::time::sleep(CHORES_POLL_WHEN_FULL).await;
+                if self.replication.store().is_nearly_full() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.wanted.notified() => {}
+            _ = tokio::time::timeout(self.pause, filled) => {}
+        }
+    }
+
     fn next(&self) -> Option<(VolumeId, Chore)> {
         let infos = self.replication.store().infos();
         let wall_ms = self.clock.wall_ms();
@@ -207,9 +227,11 @@ impl Chores {
         let labels = &self.replication.store().config().gauge_labels;
         metrics::gauge!("hay_volume_damaged_needles", labels.clone()).set(f64::from(damaged));
         metrics::gauge!("hay_volume_unread_volumes", labels.clone()).set(unread as f64);
+        let is_garbage_urgent = self.replication.store().is_garbage_urgent(&infos);
+        let rules = Rules { is_garbage_urgent, ..self.rules.clone() };
         let mut ledger = self.ledger.lock();
         ledger.keep(|id| infos.binary_search_by_key(&id, |info| info.id).is_ok());
-        due::next(&infos, &ledger, &self.rules, self.clock.monotonic(), wall_ms)
+        due::next(&infos, &ledger, &rules, self.clock.monotonic(), wall_ms)
     }
 }
 

@@ -7,7 +7,7 @@ use super::*;
 use crate::limits::{CHORE_AGAIN, CHORE_AGAIN_MAX};
 use crate::store::VolumeInfo;
 
-const RULES: Rules = Rules { garbage_percent: 30, scrub_every: Duration::ZERO };
+const RULES: Rules = Rules { garbage_percent: 30, is_garbage_urgent: false, scrub_every: Duration::ZERO };
 const NOW: Duration = Duration::from_secs(1000);
 
 fn info(id: u32, garbage_bytes: u64) -> VolumeInfo {
@@ -59,6 +59,26 @@ fn a_sealed_volume_with_enough_garbage_is_compacted_the_one_with_most_first() {
 }
 
 #[test]
+fn on_a_full_disk_little_garbage_is_enough() {
+    let urgent = Rules { is_garbage_urgent: true, ..RULES };
+    let is_due = |garbage_mib: u64, rules: &Rules| {
+        let volume = VolumeInfo { size_bytes: 700 << 20, ..info(1, garbage_mib << 20) };
+        due::next(&[volume], &Ledger::default(), rules, NOW, 0).is_some()
+    };
+    assert!(is_due(7, &urgent) && !is_due(6, &urgent) && !is_due(175, &RULES));
+}
+
+#[test]
+fn a_compaction_that_lacked_space_is_retried_once_deletes_have_shrunk_the_volume() {
+    let mut ledger = Ledger::default();
+    let refused = Undone { reason: "no room".to_owned(), no_room_for: Some(6_000) };
+    ledger.ended(VolumeId(1), Chore::Compact, Err(refused), 5, NOW);
+    let soon = NOW + CHORES_POLL_WHEN_FULL;
+    assert_eq!(next(&[info(1, 4_000)], &ledger, soon), None);
+    assert_eq!(next(&[info(1, 9_000)], &ledger, soon), Some(1));
+}
+
+#[test]
 fn a_damaged_volume_is_written_anew_whatever_garbage_it_has() {
     let reason = Some("1 damaged places".to_owned());
     let damaged = VolumeInfo { damaged: true, read_only: reason, ..info(1, 0) };
@@ -68,7 +88,7 @@ fn a_damaged_volume_is_written_anew_whatever_garbage_it_has() {
 #[test]
 fn volumes_are_read_through_in_their_turn_and_nothing_waits_for_that() {
     const EVERY: Duration = Duration::from_secs(100);
-    let rules = Rules { garbage_percent: 30, scrub_every: EVERY };
+    let rules = Rules { scrub_every: EVERY, ..RULES };
     let wall_ms = 1_000_000_000;
     let read = |id, seconds_ago: u64| VolumeInfo { scrubbed_ms: wall_ms - seconds_ago * 1000, ..info(id, 0) };
     let mut ledger = Ledger::default();

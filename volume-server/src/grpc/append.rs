@@ -41,7 +41,17 @@ impl VolumeServer {
                 Err(failure) => grouped.refuse(failure),
             }
         }
-        Ok(grouped.append(|volume, needles| self.replication.append(volume, needles)).await)
+        let results = grouped.append(|volume, needles| self.replication.append(volume, needles)).await;
+        Ok(results.into_iter().map(|result| result.map_err(|failure| self.with_space(failure))).collect())
+    }
+
+    /// Adds the free space and the reserve to a `storage_full` error. That code always refers to this server's
+    /// disk, and writers rely on it: another replica's full disk makes the volume unwritable instead.
+    pub(super) fn with_space(&self, failure: Failure) -> Failure {
+        match failure.code {
+            ErrorCode::StorageFull => Failure::new(failure.code, self.store.describe_full()),
+            _ => failure,
+        }
     }
 
     /// Appends one streamed needle. Nothing is stored unless the end message arrives and matches the data.

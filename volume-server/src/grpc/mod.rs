@@ -36,7 +36,9 @@ impl Volume for VolumeServer {
         &self,
         request: Request<Streaming<v1::AppendPart>>,
     ) -> Result<Response<v1::AppendReply>, Status> {
-        self.append_stream(request.into_inner()).await.map_err(to_status)?;
+        self.append_stream(request.into_inner())
+            .await
+            .map_err(|failure| to_status(self.with_space(failure)))?;
         Ok(Response::new(v1::AppendReply {}))
     }
 

@@ -19,6 +19,7 @@ mod switch;
 use std::sync::Arc;
 
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
+use hay_common::space::compaction_floor;
 use hay_needle::{Replay, SUPERBLOCK_BYTES};
 use parking_lot::MutexGuard;
 
@@ -111,7 +112,8 @@ impl Store {
         if self.rebuilt(id).is_some() || self.unsettled.read().contains_key(&id) {
             return Err(CompactError::InTheWay(id));
         }
-        let floor = self.floor(id, old.content.read().live_bytes())?;
+        let live_bytes = old.content.read().live_bytes();
+        let floor = self.floor(id, live_bytes)?;
         let paths = VolumePaths::anew(&self.shared.config.dir, id);
         discard(self.shared.disk.as_ref(), &paths)?;
         self.write_first(&paths, id, state.epoch, old.class, &state.members, true)?;
@@ -136,14 +138,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the bytes that must stay free while `live` more are written. If the disk is too full for the
-    /// masters to create volumes, half of the reserve is enough, or half of the free space if that is less.
-    /// Compaction frees more than it uses, and writers may have no volume left that could consume the rest.
+    /// Returns the bytes that must stay free while `live` more are written. Writers keep some space above the
+    /// reserve, unless the disk is nearly full or holds more garbage than they have space. Then compaction may
+    /// use most of the reserve, because it frees more than it uses and writers would soon be stuck without it.
     fn floor(&self, id: VolumeId, live: u64) -> Result<u64, StoreError> {
         let (space, reserve) = (&self.shared.space, self.shared.config.reserve_bytes);
-        let floor = match space.has_room_for(self.shared.config.room_bytes) {
-            true => reserve.saturating_add(self.shared.config.room_bytes / 2),
-            false => reserve.min(space.get().free) / 2,
+        let floor = match self.is_nearly_full() || self.is_garbage_urgent(&self.infos()) {
+            true => compaction_floor(space.get().free, reserve),
+            false => reserve.saturating_add(self.shared.config.room_bytes / 2),
         };
         match space.leaves(floor, live) {
             true => Ok(floor),

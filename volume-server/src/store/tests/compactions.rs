@@ -360,7 +360,7 @@ async fn it_takes_no_room_from_writers_unless_they_have_none() {
     };
     // The disk is too full for writers, and only compaction can free space.
     assert!(begins(GIB));
-    assert!(begins(2 * live) && !begins(2 * live - 2));
+    assert!(begins(live / 3 * 4 + 4) && !begins(live / 3 * 4 - 4));
     // If writers use up the space meanwhile, the compaction gives way.
     free(GIB + VOLUME_ROOM_BYTES);
     store.begin_compaction(SMALL).unwrap();
