@@ -25,7 +25,7 @@ use crate::live::{Live, VolumeReport};
 use crate::machine::{Machine, SharedState};
 use crate::moves::STATE_VERSION;
 use crate::plan::{
-    Cancelled, Irreparable, Lacking, Policy, Repair, Selection, View, covers_all, differing,
+    Cancelled, Irreparable, Lacking, Policy, Repair, Selection, Shortage, View, covers_all, differing,
     select_with_fallback, shortage,
 };
 use crate::state::{Command, Configuration, Member, Outcome, Part, State, Volume};
@@ -302,10 +302,15 @@ impl MasterCore {
         if !self.leads() {
             return Err(LeaseError::NotLeader);
         }
-        if volumes.volumes.is_empty() {
+        let short = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            let short = shortage(&self.view(&state, &live), &[]);
-            return Err(LeaseError::Short(short.unwrap_or(crate::plan::Shortage::NoServers)));
+            shortage(&self.view(&state, &live), &volumes.volumes)
+        };
+        // With a lease for only one size class, writers of the other would not learn that the disks are full.
+        let is_final =
+            |short: &Shortage| volumes.volumes.is_empty() || matches!(short, Shortage::NoRoom { .. });
+        if let Some(short) = short.filter(is_final) {
+            return Err(LeaseError::Short(short));
         }
         Ok(self.grant(volumes))
     }

@@ -4,6 +4,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, RPC_BATCH_ITEMS_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::SizeClass;
+use hay_common::space::describe_full;
 use hay_consensus::{ProposeError, ReadError};
 
 use crate::plan::{Irreparable, Shortage};
@@ -123,13 +124,10 @@ pub(crate) fn describe(shortage: &Shortage) -> String {
                  says why others get none), or give the masters a lower --replicas"
             )
         }
-        Shortage::NoRoom { roomy: 0, .. } => {
-            "no volume server has room above its free-space reserve: add disks or delete".to_owned()
+        Shortage::NoRoom { roomy, wanted, server, free_bytes, reserve_bytes } => {
+            let full = describe_full(&format!("volume server {server}"), *free_bytes, *reserve_bytes);
+            format!("too few volume servers have space for a new volume ({roomy} of {wanted}); {full}")
         }
-        Shortage::NoRoom { roomy, wanted } => format!(
-            "a new volume needs {wanted} volume servers with room above their free-space reserves, and {roomy} has it: add \
-             disks or servers, or delete"
-        ),
         Shortage::Demoting => {
             "the hot and warm tiers are full; writes resume as volumes move to the cold tier".to_owned()
         }

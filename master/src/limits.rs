@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use hay_common::limits::NEEDLE_BYTES_MAX;
+
 // ---- volumes ----
 
 /// A volume's size is at most 1/n of the smallest disk that holds it, because compaction temporarily stores
@@ -10,6 +12,8 @@ pub const VOLUMES_PER_DISK_MIN: u64 = 64;
 /// Above this many volumes on a server, the volume size limit grows proportionally, because even a nearly
 /// empty volume keeps files open.
 pub const VOLUMES_PER_DISK_MANY: u64 = 4_096;
+/// Free space above the reserve that a server needs to get a volume when writers have no other.
+pub const LAST_RESORT_SPARE_BYTES: u64 = 2 * NEEDLE_BYTES_MAX as u64;
 
 // ---- master ----
 

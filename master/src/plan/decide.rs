@@ -11,6 +11,7 @@ use super::compare::holds_others;
 use super::copies::is_completing;
 use super::garbage::littered;
 use super::growth::{growth, superseded};
+use super::last_resort::last_resort;
 use super::leftovers::succeeded;
 use super::{Fill, View, cleanup, confirm, moves};
 use crate::limits::VOLUME_CREATE_PATIENCE;
@@ -61,7 +62,7 @@ pub fn decide(view: &View<'_>) -> Plan {
         }
     }
     // Create nothing while a new id could collide with a volume that a server holds.
-    let new = if may_make(view) { growth(view) } else { Vec::new() };
+    let new = if may_make(view) { [growth(view), last_resort(view)].concat() } else { Vec::new() };
     if !new.is_empty() {
         plan.commands.push(Command::Create(new));
     }

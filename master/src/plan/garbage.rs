@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::{COMPACT_GARBAGE_PERCENT, NEEDLE_BYTES_MAX};
+use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::model::SizeClass;
+use hay_common::space::{compaction_floor, is_garbage_urgent, is_worth_reclaiming};
 
 use super::decide::reports;
 use super::{Fill, View};
@@ -13,7 +14,7 @@ use crate::state::Volume;
 
 type Open<'a> = (VolumeId, &'a Volume);
 
-/// The volumes to seal for these reasons. Writers can do without all of them.
+/// The volumes to seal for these reasons.
 pub(super) fn littered(view: &View<'_>) -> BTreeSet<VolumeId> {
     let open: Vec<Open<'_>> =
         view.state.open_volumes().filter(|(id, volume)| view.writable(*id, volume)).collect();
@@ -59,33 +60,19 @@ fn is_ready(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         && volume.members.iter().all(|member| takes_more(member.node))
 }
 
-/// Selects volumes with enough garbage on full disks. They are unwritable anyway, and compacting them may be
-/// the only way to free space. Selects none on a server where compacting them all would not free enough for a
-/// new volume, because space freed in other ways would then be unusable.
+/// Selects volumes whose garbage is urgently needed as free space on one of their servers, and can be compacted
+/// there. If that leaves writers without a volume, they get one of [last resort](super::last_resort).
 fn on_full_disks(view: &View<'_>, open: &[Open<'_>]) -> BTreeSet<VolumeId> {
-    let mut by_server: BTreeMap<NodeId, (u64, Vec<VolumeId>)> = BTreeMap::new();
-    for (id, volume) in open {
-        for member in &volume.members {
-            let live = view.live.node(member.node).filter(|live| live.free_bytes < NEEDLE_BYTES_MAX as u64);
-            let report = view.live.report(member.node, *id, view.now);
-            let (Some(live), Some(report)) = (live, report) else { continue };
-            // Compaction may use the free space, except for half of the reserve, or half of the free space if
-            // that is less.
-            let room = live.disk_free_bytes.saturating_sub(live.reserve_bytes.min(live.disk_free_bytes) / 2);
-            let copied = report.size_bytes.saturating_sub(report.garbage_bytes);
-            if copied <= room && is_worthwhile(report.garbage_bytes, report.size_bytes) {
-                let (free, there) =
-                    by_server.entry(member.node).or_insert((live.disk_free_bytes, Vec::new()));
-                *free = free.saturating_add(report.garbage_bytes);
-                there.push(*id);
-            }
-        }
-    }
-    let makes_room = |node: NodeId, free: u64| {
-        view.live
-            .node(node)
-            .is_some_and(|live| free >= live.reserve_bytes.saturating_add(view.room_bytes(live)))
+    let is_needed = |id: VolumeId, node: NodeId| {
+        let (Some(live), Some(report)) = (view.live.node(node), view.live.report(node, id, view.now)) else {
+            return false;
+        };
+        let (garbage, free) = (report.garbage_bytes, live.disk_free_bytes);
+        !view.has_room(node)
+            && is_garbage_urgent(garbage, live.free_bytes, view.room_bytes(live))
+            && is_worth_reclaiming(garbage, report.size_bytes)
+            && report.size_bytes.saturating_sub(garbage) <= free - compaction_floor(free, live.reserve_bytes)
     };
-    let found = by_server.into_iter().filter(|(node, (free, _))| makes_room(*node, *free));
-    found.flat_map(|(_, (_, there))| there).collect()
+    let found = open.iter().filter(|(id, volume)| volume.members.iter().any(|m| is_needed(*id, m.node)));
+    found.map(|(id, _)| *id).collect()
 }

@@ -9,6 +9,7 @@ use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::tiers::Tier as StorageTier;
 
 use super::growth::{Excluded, excluded};
+use super::last_resort::has_some_space;
 use super::placement::{are_crowded, places_by_tier};
 use super::tiers::is_demoting;
 use super::{Fill, SIZES, View};
@@ -34,6 +35,11 @@ pub enum Shortage {
         roomy: usize,
         /// Number of servers required.
         wanted: usize,
+        /// The address of the full server that has the most space above its reserve.
+        server: String,
+        /// That server's free space, including the reserve.
+        free_bytes: u64,
+        reserve_bytes: u64,
     },
     /// Too few servers have free space, but demotion will free some.
     Demoting,
@@ -184,14 +190,18 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let missing = SIZES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
     let wanted = usize::from(view.state.configuration.replicas);
     let mut tiers: BTreeMap<&str, Tier> = BTreeMap::new();
+    let (is_demoting, mut full) = (is_demoting(view), Vec::new());
     for (node, info) in view.state.nodes.iter().filter(|(node, _)| view.live.speaks(**node, view.now)) {
         let why = excluded(view, *node);
         if why == Some(Excluded::Draining) || view.state.is_bucket_server(*node) {
             continue;
         }
         let tier = tiers.entry(&info.tier).or_default();
-        tier.there += usize::from(!matches!(why, Some(Excluded::Broken(_))));
-        tier.roomy += usize::from(!matches!(why, Some(Excluded::Broken(_) | Excluded::NoRoom)));
+        let is_broken = matches!(why, Some(Excluded::Broken(_)));
+        let is_full = why == Some(Excluded::NoRoom) && (is_demoting || !has_some_space(view, *node));
+        tier.there += usize::from(!is_broken);
+        tier.roomy += usize::from(!is_broken && !is_full);
+        full.extend(view.live.node(*node).filter(|_| is_full).map(|live| (*node, live)));
     }
     let Some((name, most)) = tiers.iter().max_by_key(|(_, tier)| tier.there) else {
         return Some(Shortage::NoServers);
@@ -200,8 +210,13 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
         return Some(Shortage::TooFew { tier: (*name).to_owned(), there: most.there, wanted });
     }
     let roomy = tiers.values().map(|tier| tier.roomy).max().unwrap_or(0);
-    if roomy < wanted {
-        return Some(if is_demoting(view) { Shortage::Demoting } else { Shortage::NoRoom { roomy, wanted } });
+    if roomy < wanted
+        && let Some((node, live)) = full.into_iter().max_by_key(|(_, live)| live.free_bytes)
+    {
+        let (server, free_bytes, reserve_bytes) =
+            (view.state.peer(node).address, live.disk_free_bytes, live.reserve_bytes);
+        let no_room = Shortage::NoRoom { roomy, wanted, server, free_bytes, reserve_bytes };
+        return Some(if is_demoting { Shortage::Demoting } else { no_room });
     }
     let paused = tiers.iter().filter(|(_, tier)| tier.roomy >= wanted);
     match paused.map(|(name, _)| view.live.growth_pause(name, missing, view.now)).min().flatten() {

@@ -10,6 +10,7 @@ mod decide;
 mod garbage;
 mod growth;
 mod jobs;
+mod last_resort;
 mod lease;
 mod leftovers;
 mod manual;
@@ -182,9 +183,9 @@ impl View<'_> {
         disks.map(|live| self.bytes_wanted_on(live)).min().map_or(most, |bytes| bytes.min(most))
     }
 
-    /// The target volume size on one server. On a full disk, compaction has half of the reserve for a
-    /// volume's live data. Volumes must be small enough for that, so that space can be reclaimed however the
-    /// deletes are spread.
+    /// The target volume size on one server. On a full disk, compaction has three quarters of the reserve for
+    /// a volume's live data. Volumes must be small enough for that, so that space can be reclaimed however
+    /// the deletes are spread.
     ///
     /// With very many volumes the target grows anyway, and more of each must be deleted before it can be
     /// compacted. Every volume may keep a little live data forever, and the server would otherwise run out of

@@ -110,18 +110,21 @@ fn volumes_full_of_garbage_are_sealed_one_after_the_other_and_writers_always_hav
 }
 
 #[test]
-fn on_a_full_disk_volumes_are_sealed_for_their_garbage_where_that_makes_room_for_another() {
+fn on_a_full_disk_volumes_are_sealed_for_their_garbage_and_writers_get_the_space() {
     let full = GIB + MIB;
     // Free bytes, size of each of the four volumes, garbage in each, and the expected number sealed.
     for (free, size, garbage, sealed) in [
         (full, 150 * MIB, 100 * MIB, 4),
-        (full, 100 * MIB, 60 * MIB, 0),
-        (full, 2000 * MIB, 500 * MIB, 0),
+        // Far less is freed than an ordinary new volume needs.
+        (full, 100 * MIB, 10 * MIB, 4),
+        (full, 700 * MIB, 7 * MIB, 4),
+        (full, 700 * MIB, 6 * MIB, 0),
+        (full, MIB, MIB / 2, 0),
         // A volume's live data must fit beside it during compaction.
-        (full, 1000 * MIB, 400 * MIB, 0),
-        (full, 900 * MIB, 400 * MIB, 4),
-        // Writers still have some free space.
-        (GIB + 100 * MIB, 150 * MIB, 100 * MIB, 0),
+        (full, 1200 * MIB, 400 * MIB, 0),
+        (full, 1100 * MIB, 400 * MIB, 4),
+        // Writers have much more free space than a compaction would add.
+        (GIB + 100 * MIB, 150 * MIB, 10 * MIB, 0),
     ] {
         let mut world = World::new(1, 1);
         for volume in world.leased(&[]) {
@@ -133,7 +136,24 @@ fn on_a_full_disk_volumes_are_sealed_for_their_garbage_where_that_makes_room_for
         // After compaction frees the space, new volumes are created.
         world.disk(40 * GIB, free + sealed as u64 * garbage);
         world.settle();
-        assert!(world.serves());
-        assert_eq!(world.state.volumes.len(), 4 + sealed);
+        assert!(world.serves(), "{free} free, {garbage} of {size} are garbage");
+    }
+}
+
+#[test]
+fn nearly_full_disks_get_one_volume_of_each_class_when_writers_have_none() {
+    for (servers, replicas) in [(1, 1), (3, 2)] {
+        let mut world = World::new(servers, replicas);
+        for n in 0..servers {
+            world.servers.get_mut(&n).unwrap().free_bytes = GIB + 20 * MIB;
+            world.report(n);
+        }
+        let old: Vec<VolumeId> = world.state.volumes.keys().copied().collect();
+        assert!(!world.step(), "writers still have volumes");
+        old.iter().for_each(|volume| world.live.suspect(*volume, world.now));
+        assert_eq!(shortage(&world.view(), &[]), Some(Shortage::NotYet(SizeClass::Small)));
+        world.settle();
+        assert_eq!(world.state.volumes.len(), old.len() + 2);
+        assert!(covers_all(&select(&world.view(), &old, 0)));
     }
 }

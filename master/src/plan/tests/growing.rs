@@ -124,7 +124,7 @@ fn a_server_that_is_full_up_to_its_own_reserve_gets_nothing() {
     world.state.volumes.keys().for_each(|volume| world.live.suspect(*volume, world.now));
     world.settle();
     assert_eq!(world.state.volumes.len(), volumes);
-    assert_eq!(shortage(&world.view(), &[]), Some(Shortage::NoRoom { roomy: 1, wanted: 2 }));
+    assert!(matches!(shortage(&world.view(), &[]), Some(Shortage::NoRoom { roomy: 1, wanted: 2, .. })));
     // A reserve below the default is honoured too.
     own(&mut world, 1, FREE_SPACE_RESERVE_BYTES, 0);
     assert_eq!(excluded(&world.view(), id(1)), None);

@@ -363,14 +363,20 @@ fn suspects_are_replaced_and_come_back() {
 #[test]
 fn no_room_means_no_new_volume_and_says_so() {
     let mut world = World::new(1, 1);
-    world.servers.get_mut(&0).unwrap().free_bytes = GIB + world.policy.free_bytes_min - 1;
+    world.servers.get_mut(&0).unwrap().free_bytes = GIB + crate::limits::LAST_RESORT_SPARE_BYTES - 1;
     world.report(0);
     let all = world.leased(&[]);
     assert_eq!(all.len(), 4, "what is there may be used: the server itself guards its reserve");
     let now = world.now;
     all.iter().for_each(|volume| world.live.suspect(*volume, now));
     assert!(!world.step());
-    assert_eq!(shortage(&world.view(), &[]), Some(Shortage::NoRoom { roomy: 0, wanted: 1 }));
+    let short = shortage(&world.view(), &[]).unwrap();
+    assert!(matches!(short, Shortage::NoRoom { roomy: 0, wanted: 1, .. }), "{short:?}");
+    let message = crate::error::describe(&short);
+    assert!(
+        message.contains("1040 MiB are free, and 1024 MiB are reserved (--free-space-reserve)"),
+        "{message}"
+    );
 }
 
 #[test]

@@ -1,0 +1,54 @@
+//! Creates volumes on nearly full disks when writers have no others.
+//!
+//! [`growth`](super::growth) needs much free space for a volume. Without this fallback, a disk with less would
+//! stay unwritable once its volumes are sealed, however much was deleted.
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::model::{SizeClass, VolumeState};
+
+use super::growth::{Census, Excluded, excluded, new_volume, tiers};
+use super::placement::placement;
+use super::tiers::is_demoting;
+use super::{Fill, SIZES, View};
+use crate::limits::LAST_RESORT_SPARE_BYTES;
+use crate::state::{NewVolume, Volume};
+
+/// Plans one volume for each size class that has none with free space, if too few servers can get ordinary ones.
+pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
+    let replicas = usize::from(view.state.configuration.replicas);
+    if is_demoting(view) || tiers(view).values().any(|servers| servers.len() >= replicas) {
+        return Vec::new();
+    }
+    let is_eligible = |node: &NodeId| {
+        matches!(excluded(view, *node), None | Some(Excluded::NoRoom))
+            && view.live.is_well(*node, view.now)
+            && !view.state.is_bucket_server(*node)
+            && has_some_space(view, *node)
+    };
+    let servers: Vec<NodeId> = view.state.nodes.keys().copied().filter(is_eligible).collect();
+    let census = Census::of(view, |node| servers.contains(&node));
+    let plan = |size: SizeClass| {
+        let is_usable = |(id, volume): (VolumeId, &Volume)| {
+            volume.class.size == size
+                && (volume.state == VolumeState::Creating || view.writable(id, volume))
+                && view.fill(id, volume) != Fill::Full
+                && !view.live.suspected(id, view.now)
+                && volume.members.iter().all(|member| servers.contains(&member.node))
+        };
+        if view.state.open_volumes().any(is_usable) {
+            return None;
+        }
+        let primaries =
+            servers.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
+        let mut placements = primaries.filter_map(|node| placement(view, &census, *node, size, &servers));
+        placements
+            .find(|nodes| !view.live.any_apart(nodes, view.now))
+            .map(|nodes| new_volume(view, size, nodes))
+    };
+    SIZES.into_iter().filter_map(plan).collect()
+}
+
+/// Whether a server has enough free space for a volume of last resort.
+pub(super) fn has_some_space(view: &View<'_>, node: NodeId) -> bool {
+    view.live.node(node).is_some_and(|live| live.free_bytes >= LAST_RESORT_SPARE_BYTES)
+}
