@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::error::ErrorCode;
 use hay_common::units::{counted, show_time};
 use serde_json::{Value, json};
 
@@ -49,7 +50,7 @@ impl Chore {
         let garbage = volume.get("garbage_bytes").and_then(Value::as_u64);
         match self {
             Self::Verify => !is("creating"),
-            Self::Compact => is("sealed") && garbage.is_some_and(|bytes| bytes > 0),
+            Self::Compact => !is("creating") && garbage.is_some_and(|bytes| bytes > 0),
         }
     }
 }
@@ -64,6 +65,8 @@ pub async fn volume_chore(chore: Chore, args: ChoreArgs, context: Context) -> Re
     for id in &ids {
         match context.client.volume_chore(*id, chore.name(), true).await.map_err(Stop::from) {
             Ok(begun) => works.push(Work::begun(*id, &begun)),
+            // The volume held only garbage, and was removed since it was listed.
+            Err(stop) if args.all && stop.code == ErrorCode::NotFound.as_str() => {}
             Err(stop) if stop.ends_everything() || ids.len() == 1 => return Err(stop),
             Err(stop) => {
                 context.out.note(format_args!("hay: {}", stop.message));
@@ -154,7 +157,13 @@ impl Work {
         while self.servers.iter().any(|server| !server.is_over()) {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LOOK_MAX);
-            self.hear(&context.client.volume_chore(self.volume, chore.name(), false).await?, progress);
+            match context.client.volume_chore(self.volume, chore.name(), false).await {
+                // The masters remove a volume that compaction has emptied.
+                Err(error) if chore == Chore::Compact && error.code() == Some(ErrorCode::NotFound) => {
+                    self.servers.iter_mut().for_each(Server::note_removed);
+                }
+                answer => self.hear(&answer?, progress),
+            }
         }
         Ok(())
     }
@@ -214,6 +223,15 @@ impl Server {
                 (self.said, self.silent) = (said.clone(), 0);
                 self.count(progress);
             }
+        }
+    }
+
+    fn note_removed(&mut self) {
+        self.silent = 0;
+        if let Some(said) = self.said.as_object_mut() {
+            said.insert("state".to_owned(), "done".into());
+            said.insert("result".to_owned(), "it held only garbage and was removed".into());
+            said.insert("problem".to_owned(), Value::Null);
         }
     }
 

@@ -302,15 +302,15 @@ Exit codes with --wait:
   1  corruption was found, even if it was repaired; or the job failed on every server
   6  the job failed on some servers; the other replicas are intact")]
     Verify(ChoreArgs),
-    /// Reclaim deleted space by rewriting every replica of sealed volumes
+    /// Reclaim deleted space by rewriting every replica of volumes
     #[command(after_help = "\
 Examples:
   hay volume compact 3 --wait
   hay volume compact --all
 
 Servers compact volumes with much garbage automatically. Reads continue during compaction, which needs
-enough free space for the new file alongside the old one. --all skips writable volumes (see `hay volume
-seal`) and volumes without garbage. Contents removed by `hay rm` become garbage after the filer's
+enough free space for the new file alongside the old one. A writable volume with garbage is sealed first.
+--all covers every volume with garbage. Contents removed by `hay rm` become garbage after the filer's
 --gc-grace, one hour by default.
 
 Compaction verifies all the data it reads, so the exit codes are those of `hay volume verify`.")]

@@ -70,8 +70,8 @@ pub(super) fn calls() -> Vec<Operation> {
             .to(run!(call => chore(call.app, &call.caller, (call.names.0, Chore::Compact), false)))
             .answers::<ChoreJson>(200)
             .about(
-                "Starts compacting every replica of a sealed volume in the background, which reclaims \
-                 the space of deleted needles.",
+                "Starts compacting every replica of a volume in the background, which reclaims the space of \
+                 deleted needles. A writable volume with garbage is sealed first.",
             )
             .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
     ]
@@ -223,8 +223,12 @@ pub(super) async fn chore(
 ) -> Result<Reply, Refusal> {
     let by = app.administrator(caller).await?.principal.id;
     let id = volume_id(id)?;
-    let volume = find_volume(app, id).await?;
+    let mut volume = find_volume(app, id).await?;
     if !only_look {
+        if chore == Chore::Compact && volume.state == VolumeState::Writable && volume.garbage_bytes > 0 {
+            tracing::info!(%by, volume = %id, "sealing volume for compaction");
+            volume = app.deps.master.seal_volume(id, false).await?;
+        }
         may_begin(&volume, chore)?;
         tracing::info!(%by, volume = %id, ?chore, "an administrator asks for background work");
     }
@@ -241,9 +245,15 @@ fn may_begin(volume: &VolumeInfo, chore: Chore) -> Result<(), Failure> {
         (_, VolumeState::Creating) => {
             Err(Failure::new(ErrorCode::PreconditionFailed, format!("volume {id} is still being made")))
         }
+        (Chore::Compact, VolumeState::Writable) if volume.garbage_bytes > 0 => {
+            let text = format!(
+                "volume {id} is being sealed, and its servers have not confirmed that yet; try again"
+            );
+            Err(Failure::new(ErrorCode::PreconditionFailed, text))
+        }
         (Chore::Compact, VolumeState::Writable) => {
             let text = format!(
-                "volume {id} still takes writes, and only sealed ones are compacted: it is sealed when it is full, or by `hay volume \
+                "volume {id} has no garbage and still takes writes; to rewrite it anyway, first run `hay volume \
                  seal {id}`"
             );
             Err(Failure::new(ErrorCode::PreconditionFailed, text))
