@@ -28,9 +28,9 @@ const NEXT_PATHS: &str = "SELECT path FROM shared_content_files \
      WHERE tenant_id = $1 AND path >= $2 AND path < $3 || '\\xff'::bytea ORDER BY path LIMIT $4";
 const REMOVE_FILES: &str = "DELETE FROM shared_content_files WHERE tenant_id = $1 AND path = ANY($2) \
      RETURNING owner_tenant_id, content_hash";
-const REMOVE_IMPORTS: &str = "DELETE FROM shared_content_files WHERE (tenant_id, path) IN \
-         (SELECT tenant_id, path FROM shared_content_files WHERE share_id = ANY($1) LIMIT $2) \
-     RETURNING owner_tenant_id, content_hash";
+/// Selects the rows to delete. As a subquery of the delete, it could be planned as a scan of all files.
+const FIND_IMPORTS: &str = "SELECT tenant_id, array_agg(path) \
+     FROM (SELECT tenant_id, path FROM shared_content_files WHERE share_id = ANY($1) LIMIT $2) AS page GROUP BY tenant_id";
 const ADD_FILES: &str = "INSERT INTO shared_content_files \
          (tenant_id, path, owner_tenant_id, content_hash, share_type, tenants, audience, expires_ms, share_id) \
      SELECT $1, path, owner, hash, share_type, tenants::uuid[], audience, expires_ms, share_id \
@@ -122,7 +122,12 @@ impl Updater<'_> {
 
     /// Removes one page of the files that were imported through `shares`. Returns whether there may be more.
     pub(super) fn remove_imports(&self, shares: &[Uuid]) -> Result<bool, RowsError> {
-        let removed = self.sql(REMOVE_IMPORTS, &[&shares, &self.limit()])?;
+        let mut removed = Vec::new();
+        for row in self.sql(FIND_IMPORTS, &[&shares, &self.limit()])? {
+            let tenant: Uuid = row.try_get(0).map_err(engine)?;
+            let paths: Vec<&[u8]> = row.try_get(1).map_err(engine)?;
+            removed.extend(self.sql(REMOVE_FILES, &[&tenant, &paths])?);
+        }
         self.merge(&removed)?;
         Ok(removed.len() == self.page_files)
     }

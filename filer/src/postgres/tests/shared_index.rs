@@ -193,6 +193,22 @@ fn a_revoked_directory_is_unreadable_at_once_and_leaves_the_index_page_by_page()
 }
 
 #[test]
+fn a_directory_that_changes_during_its_job_is_processed_again() {
+    let (mut engine, index) = database(false);
+    let mut market = Market::open(&mut engine, 3);
+    runtime().block_on(index.take_steps());
+    for n in 1..=6 {
+        market.act(1, file(&format!("d/{n}"), n)).unwrap();
+    }
+    market.act(1, grant("d", 2)).unwrap();
+    assert!(index.step(START_MS));
+    assert_eq!((index.has(1), index.has(6)), (vec![1, 2], vec![]), "after one page");
+    market.act(1, grant("d", 3)).unwrap();
+    index.finish_jobs(START_MS);
+    assert_eq!((index.has(1), index.has(6)), (vec![1, 2, 3], vec![1, 2, 3]));
+}
+
+#[test]
 fn an_index_that_earlier_filers_wrote_is_rebuilt() {
     let (mut engine, index) = database(false);
     let mut market = Market::open(&mut engine, 3);

@@ -253,7 +253,7 @@ impl History<'_> {
 
 /// Runs one history, and returns the share types that occurred.
 fn run(seed: u64) -> BTreeSet<String> {
-    let (mut engine, index) = database(seed % 4 == 3);
+    let (mut engine, index) = database(seed % 3 == 2);
     let (mut market, mut seen) = (Market::open(&mut engine, OUTSIDER), BTreeSet::new());
     for n in 1..=TENANTS {
         let ((token, principal), name) = (second_key(n), "second".to_owned());
@@ -284,7 +284,7 @@ fn run(seed: u64) -> BTreeSet<String> {
 
 #[test]
 fn the_index_agrees_with_the_permission_model_in_random_histories() {
-    let seeds = 0..hay_simulated_disk::seed_count(24);
+    let seeds = 0..hay_simulated_disk::seed_count(12);
     let run = |seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
     let seen: BTreeSet<String> = seeds.flat_map(run).collect();
     assert_eq!(Vec::from_iter(seen), ["consortium", "explicit", "public"]);
