@@ -7,7 +7,7 @@ use std::process::Command;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::harness::{Api, Pattern, regular_files, seed};
+use crate::harness::{Api, Pattern, regular_files, seed, shared_server};
 use crate::uploads::tenant;
 
 /// Shell commands that extract `../archive` into the current directory. A pipe keeps a reader from seeking.
@@ -40,7 +40,7 @@ async fn extracted(api: &Api, (format, reader): (&str, &str)) -> BTreeMap<String
 
 #[tokio::test]
 async fn http_archives_open_in_common_readers() {
-    let api = tenant("archive-readers");
+    let (_server, api) = (shared_server(), tenant("archive-readers"));
     let sized = |size: u64| (format!("größe/{size}"), Pattern::new(seed(), size).bytes());
     let mut files = BTreeMap::from([0, 1, 65_534, 65_535, 65_536, 131_070, (9 << 20) + 1].map(sized));
     // A streaming reader that searched for the data descriptor would end this file early.
@@ -55,7 +55,7 @@ async fn http_archives_open_in_common_readers() {
 
 #[tokio::test]
 async fn http_archives_rename_and_list_entries_that_could_leave_the_folder() {
-    let api = tenant("archive-names");
+    let (_server, api) = (shared_server(), tenant("archive-names"));
     let names = [
         (r"..\..\x", "..%5C..%5Cx"),
         ("..%5C..%5Cx", "..%255C..%255Cx"),

@@ -53,7 +53,7 @@ async fn http_browsers_show_cached_files_to_nobody_else_and_run_no_stored_page()
 
 #[tokio::test]
 async fn http_browsers_get_cache_and_sandbox_headers_on_every_kind_of_response() {
-    let api = tenant("browsers-headers");
+    let (server, api) = (shared_server(), tenant("browsers-headers"));
     let etag = api.put("folder/file", "x".repeat(1_000)).await.ok().etag();
     for route in ["/api/nfs/files/folder/file", "/api/nfs/stream/folder/file"] {
         for (method, header, status) in [
@@ -78,7 +78,7 @@ async fn http_browsers_get_cache_and_sandbox_headers_on_every_kind_of_response()
         api.get("missing").await,
         api.send(Method::GET, "/api/nfs/list/folder", &[], "").await.ok(),
         api.send(Method::GET, "/api/nfs/usage/report?format=csv", &[], "").await.ok(),
-        shared_server().api().send(Method::GET, "/metrics", &[], "").await.ok(),
+        server.api().send(Method::GET, "/metrics", &[], "").await.ok(),
     ] {
         assert_eq!(answer.header("cache-control"), Some("no-store"), "{:?}", answer.headers);
     }

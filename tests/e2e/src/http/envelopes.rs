@@ -52,7 +52,7 @@ async fn http_envelopes_are_refused_on_every_route_that_stores_a_body() {
 
 #[tokio::test]
 async fn http_empty_content_types_count_as_absent() {
-    let api = tenant("empty-types");
+    let (_server, api) = (shared_server(), tenant("empty-types"));
     for (path, types) in [("tus", "filetype "), ("fallback", "filetype ,type dGV4dC9jc3M=")] {
         let metadata = format!("filename {},{types}", STANDARD.encode(path));
         let headers = [("tus-resumable", "1.0.0"), ("upload-length", "0"), ("upload-metadata", &metadata)];

@@ -5,7 +5,7 @@ use std::process::Command;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Api, Server, sha256_hex};
+use crate::harness::{Api, Server, sha256_hex, shared_server};
 use crate::uploads::{begin, send, tenant};
 
 /// Reads `[schema, value]` pairs from a file and prints whether each schema admits its value.
@@ -140,7 +140,7 @@ async fn http_openapi_constraints_agree_with_the_server() {
 
 #[tokio::test]
 async fn http_openapi_lists_every_media_type_of_a_response() {
-    let api = tenant("openapi-media");
+    let (_server, api) = (shared_server(), tenant("openapi-media"));
     let document = document(&api).await;
     api.put("a", "x".repeat(1_000)).await.ok();
     let archive = async |body| api.send(Method::POST, "/api/nfs/archive", &[], body).await;
@@ -162,7 +162,7 @@ async fn http_openapi_lists_every_media_type_of_a_response() {
 
 #[tokio::test]
 async fn http_numeric_cursors_accept_zero() {
-    let api = tenant("cursor-zero");
+    let (_server, api) = (shared_server(), tenant("cursor-zero"));
     api.put("file", "x").await.ok();
     let id = begin(&api, "upload", (1, 1 << 20)).await;
     send(&api, &id, 0, b"x").await.ok();
