@@ -13,3 +13,18 @@ pub const BACKUP_LOOKS_MAX: usize = 8;
 
 /// Interval at which `hay volume move --wait` polls its job.
 pub const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Chunks of one stream that are in memory at once, being read or sent.
+pub const STREAM_CHUNKS_IN_FLIGHT: usize = 4;
+
+/// How long the upload of a stream outlives a killed command. It counts against the quota until then.
+pub const STREAM_UPLOAD_TTL: Duration = Duration::from_secs(3_600);
+
+/// Interval at which the upload of an idle stream is renewed. Well below [`STREAM_UPLOAD_TTL`].
+pub const STREAM_RENEW_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Interval at which an empty non-blocking stream is polled.
+pub const STREAM_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Linux's limit on the value of an extended attribute, and on a file's list of attribute names.
+pub const EXTENDED_ATTRIBUTE_BYTES_MAX: usize = 64 << 10;

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::future::Future;
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -312,7 +313,10 @@ fn context(global: &Global, out: Output) -> Result<Context, Stop> {
     for server in target.servers.iter().filter(|server| config::is_exposed(server)) {
         out.note(format_args!("hay: warning: the token goes to {server} without TLS"));
     }
-    let client = Client::new(target, random()?)?;
+    // On a terminal, the note replaces a progress bar, which is then redrawn below it.
+    let clear_line = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
+    let client = Client::new(target, random()?)?
+        .reporting_retries(move |cause| out.note(format_args!("{clear_line}hay: {cause}; retrying")));
     Ok(Context { client, out, clock: SystemClock::shared() })
 }
 

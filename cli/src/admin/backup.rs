@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::fields::{list, text};
 use crate::ask::confirm;
 use crate::flags::BackupArgs;
-use crate::offline::{MANIFEST, Manifest, ROWS, sum};
+use crate::offline::{BackupDirectory, MANIFEST, Manifest, ROWS, sum};
 
 /// Polling interval while the filer writes a backup.
 const LOOK: Duration = Duration::from_millis(200);
@@ -100,8 +100,7 @@ fn told(path: &Path) -> impl Fn(std::io::Error) -> Stop {
 }
 
 async fn make(to: &Path, keep: Duration, context: &Context) -> Result<Exit, Stop> {
-    // Owner-only, because the backup lists every tenant's files.
-    std::fs::DirBuilder::new().mode(0o700).create(to).map_err(told(to))?;
+    let _directory = BackupDirectory::create(to).map_err(told(to))?;
     let cluster = context.client.cluster().await?;
     let id = BackupId::from_random(context.client.random().u128()).to_string();
     // Compute the expiry before the backup starts, so that it errs on the early side.

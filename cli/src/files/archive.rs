@@ -9,7 +9,7 @@ use hay_common::units::{counted, show_bytes};
 use hay_http_client::Archive;
 use hay_http_client::remote::RemotePath;
 
-use super::get::{named_target, open_root, sync_names};
+use super::get::{is_stdout, named_target, open_root, sync_names};
 use crate::flags::{ArchiveArgs, ArchiveFormat};
 
 /// Number of trailing archive bytes to keep: enough for the list of missing files and the headers around it.
@@ -19,7 +19,7 @@ const END_BYTES: usize = 2 * ARCHIVE_LACKS_BYTES_MAX;
 pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, Stop> {
     let source = RemotePath::parse(&args.path)?.as_directory();
     let format = args.format.unwrap_or_else(|| by_ending(args.output.as_deref()));
-    let output = args.output.as_deref().filter(|output| *output != Path::new("-"));
+    let output = args.output.as_deref().filter(|output| !is_stdout(output));
     if output.is_none() && context.out.json() {
         return Err(Stop::usage("an archive is no JSON: name a file with -o"));
     }
@@ -42,10 +42,11 @@ pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, Stop> 
             let mut part =
                 root.create(&name, context.client.random().as_ref()).map_err(|error| failed(&error))?;
             let progress = Progress::open("fetching");
+            let is_temporary = !part.is_direct();
             let copied = tokio::select! {
-                copied = copy(&mut coming, part.file(), &progress) => copied,
+                copied = copy(&mut coming, &mut part, &progress) => copied,
                 // A partial archive is useless and may be large. Dropping `part` deletes it.
-                Ok(()) = tokio::signal::ctrl_c() => {
+                Ok(()) = tokio::signal::ctrl_c(), if is_temporary => {
                     Err(Stop { code: "interrupted".into(), ..Stop::local("interrupted") })
                 }
             };

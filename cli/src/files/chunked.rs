@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use hay_command::{Context, Exit, Progress, Stop};
+use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::manifest;
@@ -36,7 +37,7 @@ static PLACES: Semaphore = Semaphore::const_new(2 * AT_ONCE);
 /// upload to the same path, or starts a new one.
 ///
 /// # Errors
-/// Received chunks stay on the server after a failure, so that the upload can be resumed.
+/// Received chunks stay on the server after a failure, unless the upload cannot be resumed.
 pub async fn upload(
     client: &Client,
     opened: Opened,
@@ -45,23 +46,59 @@ pub async fn upload(
     progress: &Progress,
 ) -> Result<u64, UploadError> {
     let opened = Arc::new(opened);
-    if let Some(id) = id {
-        let known = client.chunks_of_upload(id).await?;
-        return send_all(client, &opened, (id, known), progress).await;
-    }
-    if let Some((id, known)) = begun_before(client, to.path, &opened).await? {
-        return send_all(client, &opened, (&id, known), progress).await;
-    }
-    let id = client.begin_upload(to.path, (opened.len(), CHUNK), to.content_type).await?;
-    let sent = send_all(client, &opened, (&id, BTreeMap::new()), progress).await;
-    // Abort an upload that received nothing: it is not worth resuming, and the server limits their number.
-    // Skip this if the server is unreachable.
-    if let Err(UploadError::Api(ApiError::Refused { .. }) | UploadError::Source(_)) = &sent
-        && client.upload(&id).await.is_ok_and(|upload| upload.received_bytes == 0)
-    {
+    let (id, known) = match id {
+        Some(id) => (id.to_owned(), client.chunks_of_upload(id).await?),
+        None => resume_or_begin(client, &opened, to).await?,
+    };
+    let is_new = known.is_empty();
+    let sent = send_all(client, &opened, (&id, known), progress).await;
+    let is_useless = match &sent {
+        Err(error) if !is_resumable(error) => true,
+        // An upload that received nothing is not worth resuming, and the server limits their number.
+        Err(UploadError::Api(ApiError::Refused { .. }) | UploadError::Source(_)) if is_new => {
+            client.upload(&id).await.is_ok_and(|upload| upload.received_bytes == 0)
+        }
+        _ => false,
+    };
+    if is_useless {
+        // If this fails, the upload expires, or the next attempt aborts it to get under the quota.
         let _ = client.abort_upload(&id).await;
     }
     sent
+}
+
+/// Whether running the command again can finish the upload that failed with `error`.
+fn is_resumable(error: &UploadError) -> bool {
+    match error {
+        UploadError::Source(SourceError::Changed) => false,
+        // Every chunk was sent, so "incomplete" means that the server can no longer use the stored ones.
+        UploadError::Api(error) => error.code() != Some(ErrorCode::UploadIncomplete),
+        _ => true,
+    }
+}
+
+/// Returns the id and the received chunks of an interrupted upload of this file, or else of a new upload.
+async fn resume_or_begin(
+    client: &Client,
+    opened: &Arc<Opened>,
+    to: &Destination<'_>,
+) -> Result<(String, BTreeMap<usize, String>), UploadError> {
+    let mut superseded = Vec::new();
+    if let Some(found) = begun_before(client, to.path, opened, &mut superseded).await? {
+        return Ok(found);
+    }
+    let begin = || client.begin_upload(to.path, (opened.len(), CHUNK), to.content_type);
+    let id = match begin().await {
+        // Another command may still be sending them, so they are aborted only when their space is needed.
+        Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) && !superseded.is_empty() => {
+            for id in &superseded {
+                let _ = client.abort_upload(id).await;
+            }
+            begin().await?
+        }
+        begun => begun?,
+    };
+    Ok((id, BTreeMap::new()))
 }
 
 /// Sends the chunks that the upload is missing and completes it. Returns the file's size.
@@ -134,6 +171,9 @@ async fn read(opened: &Arc<Opened>, number: usize) -> Result<(bytes::Bytes, Cont
     let read = move || {
         let (offset, length) = extent(opened.len(), number);
         let bytes = opened.read_at(offset, length)?;
+        if opened.has_changed()? {
+            return Err(SourceError::Changed);
+        }
         let hash = ContentHash(Sha256::digest(&bytes).into());
         Ok::<_, SourceError>((bytes, hash))
     };
@@ -141,20 +181,24 @@ async fn read(opened: &Arc<Opened>, number: usize) -> Result<(bytes::Bytes, Cont
 }
 
 /// Finds an interrupted upload of this file: same path and size, and its first received chunk matches.
+/// Adds the caller's uploads of other data to that path to `superseded`.
 async fn begun_before(
     client: &Client,
     path: &RemotePath,
     opened: &Arc<Opened>,
+    superseded: &mut Vec<String>,
 ) -> Result<Option<(String, BTreeMap<usize, String>)>, UploadError> {
     let mut after = String::new();
     loop {
         let page = client.uploads(path.as_str(), false, &after).await?;
         for upload in list_at(&page, &["uploads"]) {
             let Ok(upload) = serde_json::from_value::<Ongoing>(upload.clone()) else { continue };
-            let is_like_it = upload.path == path.as_str()
-                && upload.total_size == Some(opened.len())
-                && upload.chunk_size == Some(CHUNK);
-            if !is_like_it || upload.received_bytes == 0 {
+            if upload.path != path.as_str() || upload.chunk_size != Some(CHUNK) || upload.received_bytes == 0
+            {
+                continue;
+            }
+            superseded.push(upload.upload_id.clone());
+            if upload.total_size != Some(opened.len()) {
                 continue;
             }
             let known = match client.chunks_of_upload(&upload.upload_id).await {

@@ -26,10 +26,18 @@ use crate::flags::GetArgs;
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
     let source = RemotePath::parse(&args.source)?;
     let context = context.limited(args.bandwidth);
+    if is_stdout(&args.target) && args.recursive {
+        return Err(Stop::usage("a directory cannot be written to stdout: use `hay archive`"));
+    }
     if args.recursive {
         return get_folder(&args, &source.as_directory(), &context).await;
     }
-    if args.target == Path::new("-") {
+    if is_stdout(&args.target) {
+        if context.out.json() {
+            return Err(Stop::usage(
+                "stdout cannot carry both the file and JSON: name a file, or omit --json",
+            ));
+        }
         copy_to_stdout(&context, &source, &Progress::new("fetching"))
             .await
             .map_err(|error| told(Stop::from(error), &source))?;
@@ -60,6 +68,11 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
         context.out.line(format_args!("{}  {}, verified", target.display(), show_bytes(fetched.size)))?;
     }
     Ok(Exit::Ok)
+}
+
+/// Whether a destination means stdout, where no summary may follow the data.
+pub fn is_stdout(target: &Path) -> bool {
+    ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| target.as_os_str() == *name)
 }
 
 /// Adds the path to an error, and suggests `-r` if the path is a directory.
@@ -99,15 +112,11 @@ fn single_target(source: &RemotePath, target: &Path) -> Result<(PathBuf, String)
 /// Splits an explicit destination into its directory and file name.
 ///
 /// # Errors
-/// Fails if it has no name, or is a device or a pipe.
+/// Fails if it has no name, or ends in a slash.
 pub fn named_target(target: &Path) -> Result<(PathBuf, String), Stop> {
     let name = target.file_name().and_then(|name| name.to_str());
+    let name = name.filter(|_| !target.as_os_str().as_encoded_bytes().ends_with(b"/"));
     let name = name.ok_or_else(|| Stop::usage(format!("{} is no name for a file", target.display())))?;
-    // The download replaces the target by renaming, which must not happen to a device such as /dev/null.
-    if target.metadata().is_ok_and(|there| !there.is_file() && !there.is_dir()) {
-        let text = format!("{} is no file: take - for it, and send that on", target.display());
-        return Err(Stop::usage(text));
-    }
     let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     Ok((parent.to_owned(), name.to_owned()))
 }
@@ -127,7 +136,7 @@ async fn fetch_into(
     progress: &Progress,
 ) -> Result<Fetched, DownloadError> {
     if let Some(known) = known {
-        if known.size > CHUNK_BYTES_MAX as u64 {
+        if known.size > CHUNK_BYTES_MAX as u64 && !root.is_special(&relative) {
             return ranged::fetch(client, path, (root, relative), progress).await;
         }
         let (root, relative) = (root.clone(), relative.clone());
@@ -162,7 +171,7 @@ fn is_there(root: &LocalRoot, relative: &str, known: Fetched) -> bool {
 
 fn write_and_publish(mut part: PartFile, mut incoming: Incoming) -> Result<Fetched, DownloadError> {
     while let Some(piece) = incoming.next() {
-        part.file().write_all(&piece)?;
+        part.write_all(&piece)?;
     }
     let fetched = incoming.verify()?;
     part.publish()?;
@@ -338,6 +347,6 @@ mod tests {
         assert_eq!(named, (dir.path().to_owned(), "copy".to_owned()));
         assert_eq!(single_target(&source, Path::new("copy")).unwrap().0, Path::new("."));
         assert!(single_target(&RemotePath::parse("/").unwrap(), dir.path()).is_err());
-        assert!(single_target(&source, Path::new("/dev/null")).is_err(), "it would be replaced");
+        assert!(named_target(&dir.path().join("missing/")).is_err());
     }
 }

@@ -1,10 +1,12 @@
-//! Writes downloaded files below one local directory, and never outside it. Each path segment is opened
-//! relative to its parent without following symlinks, so neither a stored name nor a planted link can escape.
+//! Writes downloaded files below one local directory. Each directory is opened relative to its parent without
+//! following symlinks, so no stored name can escape. An existing file is overwritten as by `cp`, even through
+//! a symlink; see [`overwrite`].
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,6 +19,8 @@ use rustix::fs::{
     statat, unlinkat,
 };
 use rustix::io::Errno;
+
+use super::overwrite::{self, Existing};
 
 /// Why a local file cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +37,12 @@ pub enum LocalError {
     /// The destination is a directory.
     #[error("a directory of that name is in the way")]
     IsDirectory,
+    /// The destination is a symlink whose target does not exist.
+    #[error("the local target is a dangling symlink; remove it, or create the file that it points to")]
+    Dangling,
+    /// The destination exists, and the user may not write to it.
+    #[error("the local file is not writable (permission denied); change its mode or remove it")]
+    ReadOnly,
     /// An operating system error.
     #[error("can't be written: {0}")]
     Io(#[from] io::Error),
@@ -103,13 +113,21 @@ impl LocalRoot {
 
     /// Creates an empty file that has a temporary name until it is published. The name is deterministic, so a
     /// file left by a killed command is reused. A partial large file is left alone, so that it can still be
-    /// resumed.
+    /// resumed. An existing FIFO or device is opened instead.
     pub fn create(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
-        let mut part = self.resume(relative, random)?;
-        if part.file.metadata()?.len() > CHUNK_BYTES_MAX as u64 {
-            return self.own(&Place::of(self, relative)?, random);
+        let place = Place::of(self, relative)?;
+        overwrite::check(&place.directory, &place.name)?;
+        if place.existing == Existing::Special {
+            let special = overwrite::open(&place.directory, &place.name)?;
+            return Ok(self.part(&place, String::new(), special.into(), End::Direct));
         }
-        part.end = End::Removed;
+        let mut part = self.resume_at(&place, random)?;
+        if part.file.metadata()?.len() > CHUNK_BYTES_MAX as u64 {
+            return self.own(&place, random);
+        }
+        if part.end == End::Kept {
+            part.end = End::Removed;
+        }
         part.file.set_len(0)?;
         Ok(part)
     }
@@ -117,19 +135,28 @@ impl LocalRoot {
     /// Creates an empty temporary file with a random name.
     fn own(&self, place: &Place, random: &dyn Random) -> Result<PartFile, LocalError> {
         let own = format!(".hay-{:016x}.part", random.u64());
-        let fd = place.open(&own, NEW_PART).map_err(io::Error::from)?;
-        Ok(self.part(place, own, fd, End::Removed))
+        match place.open(&own, NEW_PART) {
+            Ok(fd) => Ok(self.part(place, own, fd, End::Removed)),
+            // A file may be writable although its directory is not.
+            Err(Errno::ACCESS | Errno::PERM | Errno::ROFS) if place.existing == Existing::File => {
+                Ok(self.part(place, own, unnamed_file(random)?.into(), End::Unnamed))
+            }
+            Err(error) => Err(LocalError::Io(error.into())),
+        }
     }
 
     fn part(&self, place: &Place, part: String, fd: OwnedFd, end: End) -> PartFile {
-        let Place { directory, above, name } = place.clone();
+        let Place { directory, above, name, .. } = place.clone();
         PartFile { directory, part, name, file: File::from(fd), end, above, unsynced: self.unsynced.clone() }
     }
 
     /// Opens the resumable temporary file of a large download. Existing data is kept, and the file survives
     /// being dropped unfinished. It is locked, so a concurrent download gets a separate file.
     pub fn resume(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
-        let place = Place::of(self, relative)?;
+        self.resume_at(&Place::of(self, relative)?, random)
+    }
+
+    fn resume_at(&self, place: &Place, random: &dyn Random) -> Result<PartFile, LocalError> {
         let lock = |fd: &OwnedFd| flock(fd, FlockOperation::NonBlockingLockExclusive);
         let part = part_name(&place.name);
         // The creator owns the file unless another process locked it first. On file systems without locks, an
@@ -138,15 +165,15 @@ impl LocalRoot {
             && lock(&fd) != Err(Errno::WOULDBLOCK)
             && is_plainly(&place.directory, &part, &fd)
         {
-            return Ok(self.part(&place, part, fd, End::Kept));
+            return Ok(self.part(place, part, fd, End::Kept));
         }
-        let own = self.own(&place, random)?;
+        let own = self.own(place, random)?;
         if let Ok(fd) = place.open(&part, PART)
             && lock(&fd).is_ok()
             && is_plainly(&place.directory, &part, &fd)
             && have_one_owner(&fd, &own.file)
         {
-            return Ok(self.part(&place, part, fd, End::Kept));
+            return Ok(self.part(place, part, fd, End::Kept));
         }
         Ok(own)
     }
@@ -179,7 +206,12 @@ impl LocalRoot {
         Ok(())
     }
 
-    /// Opens an existing regular file for reading, without following symlinks.
+    /// Whether the destination is a FIFO or device, which must be written in order.
+    pub fn is_special(&self, relative: &str) -> bool {
+        Place::of(self, relative).is_ok_and(|place| place.existing == Existing::Special)
+    }
+
+    /// Opens the destination for reading, if it is a regular file or a symlink to one.
     pub fn existing(&self, relative: &str) -> Option<File> {
         let segments = local_segments(relative).ok()?;
         let (name, above) = segments.split_last()?;
@@ -187,9 +219,10 @@ impl LocalRoot {
         for segment in above {
             here = Arc::new(openat(&here, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?);
         }
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = File::from(openat(&here, *name, flags, Mode::empty()).ok()?);
-        file.metadata().is_ok_and(|metadata| metadata.is_file()).then_some(file)
+        // Opening a FIFO or device has side effects.
+        overwrite::examine(&here, name).ok().filter(|existing| *existing == Existing::File)?;
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        openat(&here, *name, flags, Mode::empty()).ok().map(File::from)
     }
 
     /// Whether an entry exists at a stored path. A final symlink is not followed.
@@ -211,18 +244,30 @@ struct Place {
     /// The parent directory's path relative to the root.
     above: String,
     name: String,
+    existing: Existing,
 }
 
 impl Place {
     fn of(root: &LocalRoot, relative: &str) -> Result<Self, LocalError> {
         let segments = local_segments(relative)?;
         let (name, above) = segments.split_last().ok_or(LocalError::UnsafeName)?;
-        Ok(Self { directory: root.descend(above)?, above: above.join("/"), name: (*name).to_owned() })
+        let directory = root.descend(above)?;
+        let existing = overwrite::examine(&directory, name)?;
+        Ok(Self { directory, above: above.join("/"), name: (*name).to_owned(), existing })
     }
 
     fn open(&self, part: &str, flags: OFlags) -> rustix::io::Result<OwnedFd> {
-        openat(&self.directory, part, flags, Mode::from_raw_mode(0o666))
+        // The existing file may be private, and its mode is applied only at the end.
+        let mode = if self.existing == Existing::Nothing { 0o666 } else { 0o600 };
+        openat(&self.directory, part, flags, Mode::from_raw_mode(mode))
     }
+}
+
+/// Creates a private file in the system's temporary directory, which disappears when it is closed.
+pub fn unnamed_file(random: &dyn Random) -> io::Result<File> {
+    let path = std::env::temp_dir().join(format!(".hay-{:016x}.part", random.u64()));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    std::fs::remove_file(path).map(|()| file)
 }
 
 /// Whether `name` is the temporary name of a partial download.
@@ -267,6 +312,10 @@ enum End {
     Kept,
     /// It has been renamed to its final name.
     Published,
+    /// It has no name, and can only be copied to the destination.
+    Unnamed,
+    /// It is the destination itself, a FIFO or device.
+    Direct,
 }
 
 /// A file under its temporary name. Dropping it deletes it, unless it was published or is resumable.
@@ -290,9 +339,48 @@ impl PartFile {
         self.file.try_clone()
     }
 
-    /// Renames the file to its final name, replacing any existing file. After a power loss, either the old or
-    /// the new file is intact; [`LocalRoot::sync_names`] ensures that it is the new one. Blocks.
+    /// Whether writes go straight to a FIFO or device.
+    pub fn is_direct(&self) -> bool {
+        self.end == End::Direct
+    }
+
+    /// Fails if the destination exists and must not be overwritten.
+    pub fn check_destination(&self) -> Result<(), LocalError> {
+        overwrite::check(&self.directory, &self.name)
+    }
+
+    /// Moves the contents to the destination, by a rename if that preserves an existing file's properties and
+    /// otherwise by a copy. Blocks.
     pub fn publish(mut self) -> Result<(), LocalError> {
+        if self.is_direct() {
+            // A block device reports write errors only now. Other special files cannot be synced.
+            return match fsync(&self.file) {
+                Ok(()) | Err(Errno::INVAL | Errno::ROFS) => Ok(()),
+                Err(error) => Err(LocalError::Io(error.into())),
+            };
+        }
+        if overwrite::examine(&self.directory, &self.name)? == Existing::Nothing {
+            return self.rename();
+        }
+        let old = overwrite::open(&self.directory, &self.name)?;
+        if self.end != End::Unnamed
+            && !overwrite::is_symlink(&self.directory, &self.name)
+            && overwrite::prepare_rename(&self.file, &old)
+        {
+            match self.rename() {
+                // The destination is a mount point, as a file shared with a container is.
+                Err(LocalError::Io(error)) if error.kind() == io::ErrorKind::ResourceBusy => {}
+                renamed => return renamed,
+            }
+        }
+        overwrite::copy_into(&self.file, &old)?;
+        self.end = End::Removed;
+        Ok(())
+    }
+
+    /// Renames the file to its final name. After a power loss, either the old or the new file is intact;
+    /// [`LocalRoot::sync_names`] ensures that it is the new one.
+    fn rename(&mut self) -> Result<(), LocalError> {
         // Sync before renaming, so that an existing file is replaced only by a complete one. Some file
         // systems also report a full disk only now.
         if let Err(error) = self.file.sync_data() {
@@ -313,6 +401,20 @@ impl PartFile {
     }
 }
 
+impl Write for PartFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Commands ignore a broken pipe on stdout, but a named destination must get every byte.
+        self.file.write(bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => io::Error::other("the pipe's reader closed it before the end"),
+            _ => error,
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
 impl Drop for PartFile {
     fn drop(&mut self) {
         let is_empty = || self.file.metadata().is_ok_and(|metadata| metadata.len() == 0);
@@ -330,7 +432,6 @@ impl Drop for PartFile {
 mod tests {
     use super::*;
     use hay_common::random::SeededRandom;
-    use std::io::Write;
     use std::os::unix::fs::symlink;
 
     fn put(root: &LocalRoot, relative: &str, bytes: &[u8]) -> Result<(), LocalError> {
@@ -379,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn symlinks_that_lie_in_wait_are_not_followed() {
+    fn symlinks_are_followed_to_files_but_not_to_directories() {
         let dir = tempfile::tempdir().unwrap();
         let (inside, outside) = (dir.path().join("inside"), dir.path().join("outside"));
         std::fs::create_dir(&inside).unwrap();
@@ -390,9 +491,9 @@ mod tests {
         let root = LocalRoot::open(&inside).unwrap();
         assert!(matches!(put(&root, "dir/victim", b"x"), Err(LocalError::InTheWay(_))));
         assert!(matches!(root.make_directory("dir/sub"), Err(LocalError::InTheWay(_))));
-        // The link itself is replaced; its target is untouched.
-        put(&root, "file", b"new").unwrap();
         assert_eq!(std::fs::read(outside.join("victim")).unwrap(), b"kept");
+        put(&root, "file", b"new").unwrap();
+        assert_eq!(std::fs::read(outside.join("victim")).unwrap(), b"new");
         assert_eq!(names(&outside), ["victim"]);
     }
 
@@ -412,6 +513,26 @@ mod tests {
         first.publish().unwrap();
         assert_eq!(std::fs::read(dir.path().join("a")).unwrap(), b"two");
         assert_eq!(names(dir.path()), ["a"]);
+    }
+
+    #[test]
+    fn a_plain_file_is_replaced_atomically_and_never_exposed() {
+        use std::os::unix::fs::{MetadataExt, PermissionsExt};
+        let dir = tempfile::tempdir().unwrap();
+        let (root, path) = (LocalRoot::open(dir.path()).unwrap(), dir.path().join("a"));
+        put(&root, "a", b"old").unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
+        // Only root can give a file away.
+        let _ = std::os::unix::fs::chown(&path, Some(1), Some(2));
+        let old = File::open(&path).unwrap();
+        let mut part = root.create("a", SeededRandom::shared(8).as_ref()).unwrap();
+        assert_eq!(part.file.metadata().unwrap().mode() & 0o077, 0);
+        part.write_all(b"new").unwrap();
+        part.publish().unwrap();
+        let properties = |of: std::fs::Metadata| (of.mode(), of.uid(), of.gid());
+        assert_eq!(properties(path.metadata().unwrap()), properties(old.metadata().unwrap()));
+        assert_eq!(io::read_to_string(old).unwrap(), "old");
+        assert_eq!(std::fs::read(path).unwrap(), b"new");
     }
 
     /// procfs files cannot be synced, which simulates a disk failure.

@@ -1,8 +1,10 @@
 //! `hay put`.
 
 use std::ffi::OsStr;
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
+use std::io;
 use std::num::NonZeroUsize;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use hay_command::{Context, Exit, Progress, Stop};
@@ -14,8 +16,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::rename::new_name;
+use super::stream::upload_stream;
 use super::tally::{End, Tally};
-use super::upload::{Destination, upload_file, upload_stdin};
+use super::upload::{Destination, upload_file};
 use super::walk::{Found, walk};
 use crate::flags::PutArgs;
 
@@ -32,7 +35,7 @@ pub fn jobs(wanted: NonZeroUsize, bandwidth: Option<u64>) -> usize {
     wanted.get().min(JOBS_MAX).min(usize::try_from(bearable).unwrap_or(JOBS_MAX))
 }
 
-/// Uploads a file, stdin or a directory.
+/// Uploads a file, a stream or a directory.
 pub async fn put(args: PutArgs, context: Context) -> Result<Exit, Stop> {
     let target = RemotePath::parse(&args.target)?;
     let context = context.limited(args.bandwidth);
@@ -58,10 +61,17 @@ pub async fn put(args: PutArgs, context: Context) -> Result<Exit, Stop> {
         appends: args.append,
         clock: &context.clock,
     };
-    let progress = Progress::new("storing");
+    let stream = match &local {
+        _ if stdin => Some(io::stdin().as_fd().try_clone_to_owned().map(File::from)),
+        Some(local) if !local.is_file() => Some(File::open(&args.source)),
+        _ => None,
+    };
+    let stream =
+        stream.transpose().map_err(|error| Stop::local(format!("{}: {error}", args.source.display())))?;
+    let progress = if stream.is_some() { Progress::open("storing") } else { Progress::new("storing") };
     let started = context.clock.monotonic();
-    let sent = if stdin {
-        upload_stdin(&context.client, &to, &progress).await
+    let sent = if let Some(stream) = stream {
+        upload_stream(&context.client, stream, &to, &progress).await
     } else {
         progress.expect(local.map_or(0, |local| local.len()));
         upload_file(&context.client, &args.source, true, &to, &progress).await

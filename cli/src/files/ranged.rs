@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinError, JoinSet};
 
 use super::download::{DownloadError, settle};
-use super::local::LocalRoot;
+use super::local::{LocalRoot, PartFile};
 
 /// Consecutive chunks are requested together, up to about this many bytes.
 const SPAN_BYTES: u64 = 16 << 20;
@@ -56,7 +56,7 @@ pub async fn fetch(
         let version = Version::now(client, path, file, moved.clone()).await?;
         let known = version.known;
         let there = root.existing(&relative).filter(|_| is_new);
-        match version.come(there).await {
+        match version.come(there, &part).await {
             Ok(true) => {
                 part.file().set_len(known.size)?;
                 return blocking(move || Ok(part.publish()?)).await.map(|()| known);
@@ -100,7 +100,7 @@ impl Version {
 
     /// Downloads the missing chunks. Returns `false` without downloading if `there`, the file already at the
     /// destination, is identical.
-    async fn come(self: &Arc<Self>, there: Option<File>) -> Result<bool, DownloadError> {
+    async fn come(self: &Arc<Self>, there: Option<File>, part: &PartFile) -> Result<bool, DownloadError> {
         let size = self.known.size;
         if let Some(there) = there.filter(|there| there.metadata().is_ok_and(|there| there.len() == size))
             && self.is_in(there).await?
@@ -108,6 +108,7 @@ impl Version {
             self.progress.found(size);
             return Ok(false);
         }
+        part.check_destination()?;
         let (mut spans, mut running) = (Spans::new(self), JoinSet::new());
         let mut failed = None;
         while failed.is_none() {

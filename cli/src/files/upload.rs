@@ -1,23 +1,22 @@
-//! Uploads one local file or stdin, with retries, and compares the server's hash with the local one.
+//! Uploads one local file, with retries, and compares the server's hash with the local one.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hay_command::{Progress, Stop};
 use hay_common::clock::SharedClock;
-use hay_common::hashing::{ContentHasher, content_hash};
 use hay_common::ids::ContentHash;
 use hay_common::limits::IDEMPOTENCY_KEPT;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Client, PIECES_WAITING, Piece, PieceBody, PutBody, Stored};
+use hay_http_client::{ApiError, Client, PIECES_WAITING, PieceBody, PutBody, Stored};
 use tokio::sync::mpsc;
 
 use super::chunked;
-use super::source::{self, Opened, Source, SourceError, WHOLE_BYTES_MAX};
+use super::source::{self, Opened, Source, SourceError};
 
 /// Files of at least this size use a resumable, chunked upload.
 const RESUMABLE_BYTES_MIN: u64 = 64 << 20;
@@ -33,6 +32,12 @@ pub enum UploadError {
     /// A server or connection error.
     #[error(transparent)]
     Api(#[from] ApiError),
+    /// A stream could not be saved to a temporary file.
+    #[error("cannot be saved to a temporary file for appending: {0}; set TMPDIR to a directory with space")]
+    Spool(io::Error),
+    /// A signal ended the upload of a stream.
+    #[error("interrupted")]
+    Interrupted,
     /// The server stored different bytes than were sent.
     #[error("was stored with hash {stored}, but the bytes sent have {sent}")]
     Differs {
@@ -50,6 +55,7 @@ impl From<UploadError> for Stop {
             UploadError::Source(SourceError::Changed) => {
                 Self { code: "changed".into(), ..Self::local(error.to_string()) }
             }
+            UploadError::Interrupted => Self { code: "interrupted".into(), ..Self::local(error.to_string()) },
             other => Self::local(other.to_string()),
         }
     }
@@ -230,82 +236,25 @@ fn settle(
     }
 }
 
-/// Uploads stdin and returns its size.
-///
-/// # Errors
-/// Input larger than 1 MiB cannot be resent, so a lost connection is not retried.
-pub async fn upload_stdin(
+/// Uploads bytes from memory and returns their size.
+pub(super) async fn upload_bytes(
     client: &Client,
     to: &Destination<'_>,
-    progress: &Progress,
+    (bytes, hash): (Bytes, ContentHash),
 ) -> Result<u64, UploadError> {
-    let head = blocking(read_head).await?.map_err(SourceError::Io)?;
-    let once = to.once(client);
-    if head.len() as u64 <= WHOLE_BYTES_MAX {
-        let (sent, hash) = (head.len() as u64, content_hash(&head));
-        send_whole(client, to, &once, head, hash).await?;
-        return Ok(sent);
-    }
-    let (tx, rx) = mpsc::channel(PIECES_WAITING);
-    let stop = Arc::new(AtomicBool::new(false));
-    let sent = Arc::new(AtomicU64::new(0));
-    let (stopped, counted, this) = (stop.clone(), sent.clone(), progress.clone());
-    let reader = tokio::task::spawn_blocking(move || {
-        let ended = send_stdin(head, &tx, &stopped, &counted, &this);
-        if ended.is_err() {
-            let _ = tx.try_send(Err(io::Error::other("stdin could not be read to its end")));
-        }
-        ended
-    });
-    let put = to.send_once(client, &once, PutBody::Pieces(PieceBody::new(rx, None))).await;
-    let read = join(reader, &stop, put.is_err()).await;
-    settle(to, put.map_err(|error| once.over(error)), read)?;
-    Ok(sent.load(Ordering::Relaxed))
-}
-
-/// Reads up to `WHOLE_BYTES_MAX + 1` bytes, to find out whether stdin fits in an in-memory body.
-fn read_head() -> io::Result<Bytes> {
-    let mut stdin = io::stdin().lock();
-    let mut head = BytesMut::new();
-    while head.len() as u64 <= WHOLE_BYTES_MAX {
-        let piece = source::read_piece(&mut stdin, WHOLE_BYTES_MAX + 1 - head.len() as u64)?;
-        if piece.is_empty() {
-            break;
-        }
-        head.extend_from_slice(&piece);
-    }
-    Ok(head.freeze())
-}
-
-fn send_stdin(
-    head: Bytes,
-    pieces: &mpsc::Sender<io::Result<Piece>>,
-    stop: &AtomicBool,
-    sent: &AtomicU64,
-    progress: &Progress,
-) -> Result<ContentHash, SourceError> {
-    let mut hasher = ContentHasher::new();
-    let mut piece = head;
-    while !piece.is_empty() {
-        if stop.load(Ordering::Relaxed) {
-            return Err(SourceError::Closed);
-        }
-        hasher.push(&piece);
-        sent.fetch_add(piece.len() as u64, Ordering::Relaxed);
-        progress.expect(piece.len() as u64);
-        progress.advance(piece.len() as u64);
-        pieces.blocking_send(Ok(Piece::Data(piece))).map_err(|_| SourceError::Closed)?;
-        piece = source::read_piece(&mut io::stdin().lock(), u64::MAX)?;
-    }
-    pieces.blocking_send(Ok(Piece::End)).map_err(|_| SourceError::Closed)?;
-    Ok(hasher.finish())
+    let size = bytes.len() as u64;
+    send_whole(client, to, &to.once(client), bytes, hash).await.map(|()| size)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicU64;
+
+    use super::source::WHOLE_BYTES_MAX;
     use super::*;
     use hay_common::clock::{Clock, ManualClock};
     use hay_common::error::ErrorCode;
+    use hay_common::hashing::content_hash;
     use hay_http_client::config::Target;
     use hay_http_client::scripted::{Act, Asked, answer, play};
 

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use hay_command::{Context, Exit, Stop};
-use hay_common::disk::{RealDisk, atomic_publish};
 use hay_common::text::shown;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Change, Changes};
 
+use super::get::{named_target, open_root};
+use super::local::LocalError;
 use crate::flags::WatchArgs;
 
 /// How long one long-poll request waits for a change, in seconds.
@@ -27,14 +28,14 @@ pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, Stop> {
     if after.is_none() {
         // Get the current cursor without waiting, so that no later change is missed even if the server fails.
         after = Some(page(&context, &prefix, None, 0).await?.next);
-        keep(args.resume.as_deref(), after.as_deref())?;
+        keep(&context, args.resume.as_deref(), after.as_deref())?;
     }
     loop {
         let Changes { changes, next } = page(&context, &prefix, after.as_deref(), WAIT_S).await?;
         print(&changes, context.out.json())?;
         if after.as_ref() != Some(&next) {
             after = Some(next);
-            keep(args.resume.as_deref(), after.as_deref())?;
+            keep(&context, args.resume.as_deref(), after.as_deref())?;
         }
     }
 }
@@ -107,10 +108,17 @@ fn read_cursor(path: &Path) -> Result<Option<String>, Stop> {
     }
 }
 
-fn keep(file: Option<&Path>, cursor: Option<&str>) -> Result<(), Stop> {
+fn keep(context: &Context, file: Option<&Path>, cursor: Option<&str>) -> Result<(), Stop> {
     let Some((path, cursor)) = file.zip(cursor) else { return Ok(()) };
-    let kept = atomic_publish(&RealDisk, path, format!("{cursor}\n").as_bytes());
-    kept.map_err(|error| Stop::local(format!("{} can't be written: {error}", path.display())))
+    let (directory, name) = named_target(path)?;
+    let root = open_root(&directory)?;
+    let write = || -> Result<(), LocalError> {
+        let mut part = root.create(&name, context.client.random().as_ref())?;
+        writeln!(part, "{cursor}")?;
+        part.publish()?;
+        root.sync_names()
+    };
+    write().map_err(|error| Stop::local(format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]

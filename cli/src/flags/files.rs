@@ -31,12 +31,13 @@ Examples:
 
 Files of 64 MiB or more are uploaded in parallel chunks. To resume an interrupted upload, run the same
 command again; `hay upload list` shows unfinished uploads. --bandwidth applies to all files together.
+Stdin and named pipes may be arbitrarily slow, but cannot be resumed.
 
 With -r, symlinks and special files are skipped and counted, and empty directories are kept. A file that
 changes while it is read, or whose name is not UTF-8, is reported as an error; the rest are uploaded, and
 the exit code is 6.")]
 pub struct PutArgs {
-    /// Local file, `-` for stdin, or with -r a local directory
+    /// Local file or pipe, `-` for stdin, or with -r a local directory
     pub source: PathBuf,
     /// Destination path, or a directory to upload into (one that exists, or a path ending in a slash)
     pub target: String,
@@ -68,8 +69,10 @@ Examples:
   hay get /docs/notes.txt copy.txt       to this exact file
   hay get -r /photos ./copy              the contents of /photos
 
-Each file is verified against its content hash before it gets its final name, and an existing file is
-replaced atomically. With -r, a stored name that would escape TARGET is reported as an error.
+Each file is verified against its content hash before it gets its final name. Existing targets are
+treated as by cp: a file keeps its mode, owner and hard links, a symlink to a file is followed, pipes and
+devices are written to, and a read-only file is an error. With -r, a stored name that would escape TARGET
+and a symlink in place of a directory are errors.
 
 To resume an interrupted download, run the same command again. Identical local files are skipped. Files
 larger than 8 MiB are downloaded in parallel ranges into .NAME.hay-part next to the destination, and

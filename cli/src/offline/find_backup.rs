@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -350,7 +350,7 @@ async fn fetch(
         // Detect a wrong master key before creating anything.
         from.read(BackupPart { number: 1, ..first }).await?;
     }
-    std::fs::DirBuilder::new().mode(0o700).create(to).map_err(told(to))?;
+    let _directory = super::BackupDirectory::create(to).map_err(told(to))?;
     let path = to.join(ROWS);
     let mut options = std::fs::File::options();
     let mut file = options.write(true).create_new(true).mode(0o600).open(&path).map_err(told(&path))?;

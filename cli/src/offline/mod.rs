@@ -1,6 +1,7 @@
 //! The commands that work without a gateway, directly on a server's files, database or volumes.
 
 mod alone;
+mod backup_directory;
 mod convert;
 mod find_backup;
 mod fsck;
@@ -12,6 +13,7 @@ mod shared_content;
 mod source;
 
 pub use alone::go_on_alone;
+pub use backup_directory::BackupDirectory;
 pub use convert::convert;
 pub use find_backup::find_backup;
 pub use fsck::fsck;

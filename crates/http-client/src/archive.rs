@@ -7,6 +7,7 @@ use http_body_util::BodyExt;
 use reqwest::Url;
 use serde_json::json;
 
+use super::archive_end::ArchiveEnd;
 use super::client::Client;
 use super::error::ApiError;
 use super::fetch::STALL_MAX;
@@ -23,6 +24,8 @@ pub struct Archive {
     asked: Url,
     body: reqwest::Body,
     left_out: Option<u64>,
+    received_bytes: u64,
+    end: ArchiveEnd,
 }
 
 impl Client {
@@ -39,7 +42,8 @@ impl Client {
             .await?;
         let asked = response.url().clone();
         let body = http::Response::<reqwest::Body>::from(response).into_body();
-        Ok(Archive { client: self.clone(), asked, body, left_out: None })
+        let end = ArchiveEnd::new(format);
+        Ok(Archive { client: self.clone(), asked, body, left_out: None, received_bytes: 0, end })
     }
 }
 
@@ -47,14 +51,18 @@ impl Archive {
     /// Returns the next bytes, or `None` at the end of the archive.
     ///
     /// # Errors
-    /// Fails if the stream breaks, stalls or is aborted by the server. The archive is then incomplete.
+    /// Fails if the stream breaks, stalls or ends before the archive does. The archive is then incomplete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
         loop {
             let next = tokio::time::timeout(STALL_MAX, self.body.frame()).await;
             let stalled = |_| self.client.broken(&self.asked, "the stream stalled".into());
-            let Some(frame) = next.map_err(stalled)? else { return Ok(None) };
+            let Some(frame) = next.map_err(stalled)? else { return self.check_end().map(|()| None) };
             match frame.map_err(|error| self.client.lost(&self.asked, &error))?.into_data() {
-                Ok(bytes) => return Ok(Some(bytes)),
+                Ok(bytes) => {
+                    self.received_bytes += bytes.len() as u64;
+                    self.end.push(&bytes);
+                    return Ok(Some(bytes));
+                }
                 Err(other) => {
                     let trailers = other.trailers_ref();
                     let told =
@@ -63,6 +71,15 @@ impl Archive {
                 }
             }
         }
+    }
+
+    fn check_end(&self) -> Result<(), ApiError> {
+        if self.end.is_reached(self.received_bytes) {
+            return Ok(());
+        }
+        let bytes = self.received_bytes;
+        let cause = format!("the archive is incomplete, ending after {bytes} bytes; run the command again");
+        Err(self.client.broken(&self.asked, cause))
     }
 
     /// Number of files missing from the archive, once the server's trailer has arrived.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::ContentHash;
+use hay_common::limits::CUT_BYTES_MIN;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use http::Method;
@@ -23,6 +24,7 @@ use super::answer::{EntryType, Stat};
 use super::bandwidth::{Bandwidth, Paced};
 use super::body::PieceBody;
 use super::error::ApiError;
+use super::retries::RetryReporter;
 use super::routes;
 use super::servers::Servers;
 use crate::config::{Target, is_here, is_plain};
@@ -72,6 +74,7 @@ struct Inner {
     patience: Duration,
     /// Rate limit shared by all transfers.
     bandwidth: Option<Arc<Bandwidth>>,
+    retries: Option<Arc<RetryReporter>>,
 }
 
 /// The body of a PUT.
@@ -117,13 +120,20 @@ impl Client {
             reached: false,
         })?;
         let servers = Arc::new(Servers::new(target.servers.clone()));
-        let inner = Inner { http, target, servers, random, patience: SMALL_TIMEOUT, bandwidth: None };
+        let inner =
+            Inner { http, target, servers, random, patience: SMALL_TIMEOUT, bandwidth: None, retries: None };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Applies a rate limit to this client's uploads and downloads.
     pub fn limited(self, bandwidth: Option<Arc<Bandwidth>>) -> Self {
         Self { inner: Arc::new(Inner { bandwidth, ..self.inner.as_ref().clone() }) }
+    }
+
+    /// Calls `report` with the cause when a request is first retried.
+    pub fn reporting_retries(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        let retries = Some(Arc::new(RetryReporter::new(report)));
+        Self { inner: Arc::new(Inner { retries, ..self.inner.as_ref().clone() }) }
     }
 
     /// Overrides the timeout for an unresponsive server.
@@ -283,6 +293,9 @@ impl Client {
         }
         match RETRIES.pause(attempt, self.inner.random.as_ref()) {
             Some(pause) => {
+                if let Some(retries) = self.inner.retries.as_ref().filter(|_| attempt == 1) {
+                    retries.report(error);
+                }
                 tokio::time::sleep(pause).await;
                 true
             }
@@ -393,6 +406,10 @@ impl Client {
         }
         let patience = self.inner.patience;
         let response = match body {
+            // The server may split a body of this size into content-defined chunks.
+            PutBody::Whole(bytes) if bytes.len() > CUT_BYTES_MIN => {
+                self.send_whole(request.header(WANT_SENT_TAG, "?1"), bytes).await?
+            }
             PutBody::Whole(bytes) => self.send_whole(request, bytes).await?,
             // A stream has no overall timeout, only a limit on stalls.
             PutBody::Pieces(pieces) => {
@@ -466,8 +483,14 @@ impl Client {
     pub async fn stat(&self, path: &RemotePath) -> Result<Stat, ApiError> {
         let route = routes::file(path);
         self.with_retries(|| async {
-            let response = self.send(self.request(Method::HEAD, &route).timeout(SMALL_TIMEOUT)).await?;
-            Ok(stat_of(path, response.headers()))
+            match self.send(self.request(Method::HEAD, &route).timeout(SMALL_TIMEOUT)).await {
+                // A HEAD response has no body that could name the cause.
+                Err(error @ ApiError::Refused { status: 503, .. }) => {
+                    let cause = self.ready().await.err();
+                    Err(cause.filter(|cause| cause.code() == error.code()).unwrap_or(error))
+                }
+                sent => Ok(stat_of(path, sent?.headers())),
+            }
         })
         .await
     }

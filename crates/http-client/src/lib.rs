@@ -4,6 +4,7 @@
 
 mod answer;
 mod archive;
+mod archive_end;
 mod audit;
 mod backups;
 mod bandwidth;
@@ -21,6 +22,7 @@ mod namespaces;
 mod people;
 mod permissions;
 pub mod remote;
+mod retries;
 mod routes;
 #[cfg(any(test, feature = "testing"))]
 pub mod scripted;

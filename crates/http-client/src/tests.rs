@@ -224,3 +224,34 @@ async fn listings_and_heads_are_understood() {
     assert_eq!((stat.kind, stat.metadata["colour"].as_str()), (EntryType::File, "blue"));
     assert!(log.lock()[0].head.contains("after=x%20y"), "{}", log.lock()[0].head);
 }
+
+#[tokio::test]
+async fn the_first_retry_reports_the_cause() {
+    let unavailable = |body: &str| Act::Answer(answer("503 Service Unavailable", "", body.as_bytes()));
+    let cold = r#"{"error":{"code":"unavailable","message":"the bucket does not respond"}}"#;
+    let found = || Act::Answer(answer("200 OK", &etag(b""), b""));
+    let not_ready = r#"{"not_ready":[["filer","no leader"]]}"#;
+    let script =
+        vec![unavailable(""), unavailable(not_ready), found(), unavailable(cold), unavailable(cold), found()];
+    let (causes, reported) = std::sync::mpsc::channel();
+    let client = play(script).await.0.reporting_retries(move |cause| causes.send(cause.to_owned()).unwrap());
+    client.stat(&path()).await.unwrap();
+    fetch(&client).await.0.unwrap();
+    let expected = ["the server is not ready (filer: no leader)", "the bucket does not respond"];
+    assert_eq!(reported.try_iter().collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn pages_and_reports_without_a_length_must_be_complete() {
+    let cut = |body: &str| Act::Answer(format!("HTTP/1.0 200 OK\r\n\r\n{body}").into_bytes());
+    let csv = "tenant,day,bytes\na,first,10\na,total,10\n";
+    for end in 0..=csv.len() {
+        let (client, _) = play(vec![cut(&csv[..end])]).await;
+        assert_eq!(client.usage_report(None, (None, None), "csv").await.is_ok(), end == csv.len(), "{end}");
+    }
+    let script = [r#"{"days":[]"#, r#"{"entries":[]"#, r#"{"changes":[],"next":"01""#].map(cut);
+    let (client, _) = play(script.into()).await;
+    assert!(matches!(client.usage_report(None, (None, None), "json").await, Err(ApiError::Answer { .. })));
+    assert!(matches!(client.list(&path(), false, None).await, Err(ApiError::Answer { .. })));
+    assert!(matches!(client.changes(&path(), None, 0).await, Err(ApiError::Answer { .. })));
+}

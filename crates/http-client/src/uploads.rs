@@ -57,7 +57,23 @@ impl Client {
         let wanted = json!({
             "path": path.as_str(), "total_size": size, "chunk_size": chunk, "content_type": content_type,
         });
-        let begun = self.change(Method::POST, routes::BEGIN_UPLOAD, Some(&wanted)).await?;
+        self.begin(&wanted).await
+    }
+
+    /// Starts an upload of unknown size in 8 MiB chunks, and returns its id. It expires after `ttl` without
+    /// data.
+    pub async fn begin_stream_upload(
+        &self,
+        path: &RemotePath,
+        ttl: Duration,
+        content_type: Option<&str>,
+    ) -> Result<String, ApiError> {
+        self.begin(&json!({ "path": path.as_str(), "ttl": ttl.as_secs(), "content_type": content_type }))
+            .await
+    }
+
+    async fn begin(&self, wanted: &Value) -> Result<String, ApiError> {
+        let begun = self.change(Method::POST, routes::BEGIN_UPLOAD, Some(wanted)).await?;
         match begun.get("upload_id").and_then(Value::as_str) {
             Some(id) => Ok(id.to_owned()),
             None => Err(ApiError::Answer { what: routes::BEGIN_UPLOAD.into(), cause: "it has no id".into() }),

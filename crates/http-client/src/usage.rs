@@ -8,6 +8,15 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::encode_query;
 
+/// Whether a report has its end, which in CSV is the row of totals. A proxy may have dropped the length.
+fn is_complete(report: &[u8], format: &str) -> bool {
+    if format != "csv" {
+        return serde_json::from_slice::<serde::de::IgnoredAny>(report).is_ok();
+    }
+    let text = String::from_utf8_lossy(report);
+    text.ends_with('\n') && text.lines().next_back().and_then(|row| row.split(',').nth(1)) == Some("total")
+}
+
 impl Client {
     /// Returns a tenant's raw usage report in `format`, `json` or `csv`. The server chooses defaults for
     /// omitted arguments.
@@ -20,7 +29,15 @@ impl Client {
         let said = [("tenant", tenant), ("from", from), ("to", to)];
         let said = said.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let said: String = said.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect();
-        self.bytes(&format!("{}/report?format={format}{said}", routes::USAGE)).await
+        let route = format!("{}/report?format={format}{said}", routes::USAGE);
+        let report = self.bytes(&route).await?;
+        if !is_complete(&report, format) {
+            return Err(ApiError::Answer {
+                what: route,
+                cause: "the report is incomplete; try again".into(),
+            });
+        }
+        Ok(report)
     }
 
     /// Returns the charging mode, after setting it if `mode` is given.

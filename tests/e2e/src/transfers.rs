@@ -1,5 +1,9 @@
 //! `hay get` and `hay put` with interruptions, bandwidth limits and files that change between attempts.
 
+mod proxy;
+mod streams;
+mod targets;
+
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,0 +1,184 @@
+//! Uploads a stream that can be read only once, such as stdin or a FIFO, at any pace.
+//!
+//! The gateway drops a request whose body is slow. A request therefore starts only when all its bytes have
+//! been read, which also lets it be retried. A long stream becomes a chunked upload of unknown size.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_command::Progress;
+use hay_common::hashing::content_hash;
+use hay_common::ids::ContentHash;
+use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_common::manifest;
+use hay_common::model::Chunk;
+use hay_http_client::Client;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+
+use super::local::unnamed_file;
+use super::source::SourceError;
+use super::upload::{Destination, UploadError, blocking, compare, upload_bytes, upload_file};
+use crate::limits::{
+    STREAM_CHUNKS_IN_FLIGHT, STREAM_POLL_INTERVAL, STREAM_RENEW_INTERVAL, STREAM_UPLOAD_TTL,
+};
+
+/// A chunk's bytes and their hash.
+type Hashed = (Bytes, ContentHash);
+
+/// Uploads `input` and returns its size.
+///
+/// # Errors
+/// After a failure, the server has stored either the entire stream or nothing.
+pub async fn upload_stream(
+    client: &Client,
+    input: File,
+    to: &Destination<'_>,
+    progress: &Progress,
+) -> Result<u64, UploadError> {
+    let input = Arc::new(input);
+    let first = next_chunk(&input).await?;
+    if first.0.len() < CHUNK_BYTES_MAX {
+        return upload_bytes(client, to, first).await;
+    }
+    if to.appends {
+        return append(client, input, first.0, to, progress).await;
+    }
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(SourceError::Io)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(SourceError::Io)?;
+    let id = client.begin_stream_upload(to.path, STREAM_UPLOAD_TTL, to.content_type).await?;
+    let sent = tokio::select! {
+        // Ctrl-C also kills the producer, which must not be taken for the end of the stream.
+        biased;
+        _ = interrupt.recv() => Err(UploadError::Interrupted),
+        _ = terminate.recv() => Err(UploadError::Interrupted),
+        sent = send_all(client, &id, (&input, first), STREAM_RENEW_INTERVAL, progress) => sent,
+    };
+    if sent.is_err() {
+        // The stream cannot be read again, so the upload cannot be resumed. If this fails, it expires.
+        let _ = client.abort_upload(&id).await;
+    }
+    sent
+}
+
+/// Sends `chunk` and the rest of `input`, and completes the upload. Returns the size of the stream.
+async fn send_all(
+    client: &Client,
+    id: &str,
+    (input, mut chunk): (&Arc<File>, Hashed),
+    renew_interval: Duration,
+    progress: &Progress,
+) -> Result<u64, UploadError> {
+    let (mut chunks, mut sending) = (Vec::new(), JoinSet::new());
+    let send = |number: usize, chunk: Hashed| {
+        let (client, id) = (client.clone(), id.to_owned());
+        async move { client.send_chunk(&id, number, chunk).await }
+    };
+    let panicked = |error| SourceError::Io(io::Error::other(error));
+    while !chunk.0.is_empty() {
+        let (number, size) = (chunks.len(), chunk.0.len());
+        chunks.push(Chunk { hash: chunk.1, size: size as u32 });
+        sending.spawn(send(number, chunk.clone()));
+        progress.advance(size as u64);
+        if size < CHUNK_BYTES_MAX {
+            break;
+        }
+        let mut next = std::pin::pin!(next_chunk(input));
+        chunk = loop {
+            tokio::select! {
+                Some(sent) = sending.join_next() => sent.map_err(panicked)??,
+                read = &mut next, if sending.len() < STREAM_CHUNKS_IN_FLIGHT => break read?,
+                // Only data postpones the upload's expiry, so repeat the last chunk.
+                () = tokio::time::sleep(renew_interval), if sending.is_empty() => {
+                    sending.spawn(send(number, chunk.clone()));
+                }
+            }
+        };
+    }
+    while let Some(sent) = sending.join_next().await {
+        sent.map_err(panicked)??;
+    }
+    let (hash, size) =
+        (manifest::content_hash(&chunks), chunks.iter().map(|chunk| u64::from(chunk.size)).sum());
+    compare(hash, &client.complete_upload(id, (hash, size)).await?)?;
+    Ok(size)
+}
+
+/// Appends a long stream. Only a single request is atomic, so the stream is first saved to a temporary file.
+async fn append(
+    client: &Client,
+    input: Arc<File>,
+    mut chunk: Bytes,
+    to: &Destination<'_>,
+    progress: &Progress,
+) -> Result<u64, UploadError> {
+    let random = Arc::clone(client.random());
+    let spool = move || {
+        let mut file = unnamed_file(random.as_ref()).map_err(UploadError::Spool)?;
+        loop {
+            file.write_all(&chunk).map_err(UploadError::Spool)?;
+            if chunk.len() < CHUNK_BYTES_MAX {
+                return Ok::<_, UploadError>(file);
+            }
+            chunk = read_chunk(&input)?;
+        }
+    };
+    let file = blocking(spool).await??;
+    // Each attempt opens the file again, to have its own offset.
+    let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    upload_file(client, &path, true, to, progress).await
+}
+
+async fn next_chunk(input: &Arc<File>) -> Result<Hashed, UploadError> {
+    let input = Arc::clone(input);
+    let read = move || read_chunk(&input).map(|bytes| (bytes.clone(), content_hash(&bytes)));
+    Ok(blocking(read).await??)
+}
+
+/// Reads one chunk, which is short only at the end of the stream. Blocks.
+fn read_chunk(input: &File) -> Result<Bytes, SourceError> {
+    let (mut bytes, mut input) = (Vec::with_capacity(CHUNK_BYTES_MAX), input.take(CHUNK_BYTES_MAX as u64));
+    loop {
+        match input.read_to_end(&mut bytes) {
+            Ok(_) => return Ok(bytes.into()),
+            // Another process may have made the shared descriptor non-blocking.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                std::thread::sleep(STREAM_POLL_INTERVAL)
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::OwnedFd;
+    use std::os::unix::net::UnixStream;
+
+    use hay_http_client::scripted::{Act, answer, play};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_stream_renews_its_upload_and_a_refusal_ends_the_wait() {
+        let stored = || Act::Answer(answer("204 No Content", "", b""));
+        let (client, log) =
+            play(vec![stored(), stored(), Act::Answer(answer("404 Not Found", "", b""))]).await;
+        let (reader, _writer) = UnixStream::pair().unwrap();
+        reader.set_nonblocking(true).unwrap();
+        let input = Arc::new(File::from(OwnedFd::from(reader)));
+        let bytes = Bytes::from(vec![7; CHUNK_BYTES_MAX]);
+        let first = (bytes.clone(), content_hash(&bytes));
+        let sent =
+            send_all(&client, "ab", (&input, first), Duration::from_millis(1), &Progress::hidden()).await;
+        assert!(matches!(sent, Err(UploadError::Api(_))), "{sent:?}");
+        let log = log.lock();
+        assert_eq!(log.len(), 3);
+        assert!(log.iter().all(|asked| asked.head.contains("/ab/chunk/0 ") && asked.body == bytes));
+    }
+}

@@ -1,0 +1,122 @@
+//! Commands behind nginx with a bare `proxy_pass`, which uses HTTP/1.0 upstream. There, a response that
+//! breaks off ends like a complete one.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::harness::{Pattern, Ran, Running, Server, eventually, free_address, hay, seed, shared_server};
+
+/// Starts nginx in front of `upstream`, with its files in `dir`.
+fn nginx(dir: &Path, upstream: SocketAddr) -> (Running, SocketAddr) {
+    let address = free_address();
+    let paths =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
+    let configuration = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {} \
+         server {{ listen {address}; location / {{ proxy_pass http://{upstream}; proxy_http_version 1.0; }} }} }}",
+        paths.join(" ")
+    );
+    fs::write(dir.join("nginx.conf"), configuration).unwrap();
+    let mut command = Command::new("/usr/sbin/nginx");
+    command.arg("-p").arg(dir).args(["-c", "nginx.conf", "-e", "error.log"]).stdin(Stdio::null());
+    let running = Running(command.spawn().expect("nginx is installed: run `scripts/setup.sh tests`"));
+    eventually("nginx listens", Duration::from_secs(60), || {
+        TcpStream::connect(address).map_err(|error| error.to_string())
+    });
+    (running, address)
+}
+
+/// Relays HTTP/1.0 requests to `gateway`. If the request line contains `route`, the connection closes after
+/// `kept(length)` bytes of the response's body, as it does when the gateway dies.
+fn relay(gateway: SocketAddr, route: &'static str, kept: fn(usize) -> usize) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let serve = move |mut client: TcpStream| -> std::io::Result<()> {
+        let (mut request, mut line) = (BufReader::new(client.try_clone()?), String::new());
+        request.read_line(&mut line)?;
+        let mut upstream = TcpStream::connect(gateway)?;
+        upstream.write_all(line.as_bytes())?;
+        let mut sender = upstream.try_clone()?;
+        std::thread::spawn(move || std::io::copy(&mut request, &mut sender));
+        let mut response = Vec::new();
+        upstream.read_to_end(&mut response)?;
+        if line.contains(route) {
+            let head = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
+            response.truncate(head + kept(response.len() - head));
+        }
+        client.write_all(&response)?;
+        client.shutdown(Shutdown::Write)
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            std::thread::spawn(move || serve(client));
+        }
+    });
+    address
+}
+
+/// Runs a command through nginx and a [`relay`].
+fn run(server: &Server, route: &'static str, kept: fn(usize) -> usize, args: &[&str]) -> Ran {
+    let dir = tempfile::tempdir().unwrap();
+    let (_nginx, address) = nginx(dir.path(), relay(server.address(), route, kept));
+    hay(args, &[("HAY_SERVER", &format!("http://{address}")), ("HAY_TOKEN", server.token())])
+}
+
+#[tokio::test]
+async fn transfers_of_archives_through_a_proxy_are_complete_or_fail() {
+    let server = shared_server();
+    let api = server.api();
+    // Half of a tar archive ends within these zeros, which look like its end marker.
+    api.put("proxy-archive/zeros", vec![0; 300_000]).await.ok();
+    api.put(&format!("proxy-archive/{}", "z".repeat(150)), Pattern::new(seed(), 70_001).bytes()).await.ok();
+    for format in ["tar", "zip"] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("archive");
+        let args = ["archive", "/proxy-archive", "--format", format, "-o", file.to_str().unwrap()];
+        let cuts: [fn(usize) -> usize; 4] =
+            [|_| 0, |all| all / 1_024 * 512, |all| all - 1_024, |all| all - 1];
+        for kept in cuts {
+            run(&server, "/archive", kept, &args).fails_naming(&["incomplete"]);
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "{format}");
+            run(&server, "/archive", kept, &args[..4]).fails_naming(&["incomplete"]);
+        }
+        run(&server, "/archive", |all| all, &args).ok();
+        let complete = fs::read(&file).unwrap();
+        run(&server, "/archive", |all| all / 2, &args).fails_naming(&["incomplete"]);
+        assert!(fs::read(&file).unwrap() == complete, "the earlier archive is kept");
+    }
+}
+
+#[tokio::test]
+async fn transfers_that_break_off_behind_a_proxy_fail_and_leave_no_file() {
+    let server = Server::start();
+    server.api().put("folder/file", Pattern::new(seed(), 100_000).bytes()).await.ok();
+    let dir = tempfile::tempdir().unwrap();
+    let targets = ["file", "folder", "backup"].map(|name| dir.path().join(name).display().to_string());
+    let commands: [(&str, &[&str]); 8] = [
+        ("GET /api/nfs/files/", &["get", "/folder/file", &targets[0]]),
+        ("GET /api/nfs/files/", &["cat", "/folder/file"]),
+        ("GET ", &["get", "-r", "/folder", &targets[1]]),
+        ("GET ", &["ls", "-r", "/folder"]),
+        ("GET ", &["audit", "list"]),
+        ("GET ", &["usage", "report", "--csv"]),
+        ("/rows", &["filer", "backup", "--to", &targets[2]]),
+        ("GET ", &["share", "list"]),
+    ];
+    // Concurrently, because each command retries for some seconds.
+    std::thread::scope(|scope| {
+        for (route, args) in commands {
+            let server = &server;
+            scope.spawn(move || {
+                // A download resumes after any progress, so its last byte must never arrive.
+                let ran = run(server, route, |all| all.saturating_sub(1), args).fails_naming(&[]);
+                assert_ne!(ran.code, Some(2), "{}: {}", ran.shown, ran.stderr);
+            });
+        }
+    });
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
