@@ -1,8 +1,8 @@
 //! Makes entry names safe to extract on any system.
 //!
 //! A stored path has no `..` segment and no leading slash, but Windows and lax readers give other names the
-//! same effect. Those segments are percent-encoded. All others stay as they are, even if Windows cannot create
-//! them.
+//! same effect. Those segments are percent-encoded. All others stay as they are, even if Windows cannot
+//! create them.
 
 use std::borrow::Cow;
 

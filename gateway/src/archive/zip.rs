@@ -2,8 +2,8 @@
 //! file's data and are repeated in the central directory (the index). Values of 4 GiB or more use zip64
 //! fields. Numbers in parentheses are sections of PKWARE's APPNOTE 6.3.10.
 //!
-//! A streaming reader cannot find the end of a "stored" entry whose size follows it. Data is therefore written
-//! as a deflate stream of uncompressed blocks (RFC 1951, 3.2.4), which marks its own end.
+//! A streaming reader cannot find the end of a "stored" entry whose size follows it. Data is therefore
+//! written as a deflate stream of uncompressed blocks (RFC 1951, 3.2.4), which marks its own end.
 
 use bytes::{BufMut, Bytes};
 use crc32fast::Hasher;
@@ -58,8 +58,8 @@ struct File {
 }
 
 impl File {
-    /// Whether the data starts with an empty block. Readers disagree on the size of the data descriptor if the
-    /// deflate stream has exactly [`ELSEWHERE`] bytes.
+    /// Whether the data starts with an empty block. Readers disagree on the size of the data descriptor if
+    /// the deflate stream has exactly [`ELSEWHERE`] bytes.
     fn is_padded(&self) -> bool {
         blocks_bytes(self.size) == u64::from(ELSEWHERE)
     }

@@ -1,7 +1,7 @@
 //! The lengths, ranges and patterns that the server enforces on request fields and parameters.
 //!
 //! A constraint must admit every value that the server accepts. It may admit more: the server counts bytes
-//! where JSON Schema counts characters. Patterns avoid lookahead, which some client generators cannot compile.
+//! where JSON Schema counts characters. Patterns avoid lookahead, which some generators cannot compile.
 
 use hay_common::limits::{
     COMPOSED_PARTS_MAX, CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX,

@@ -1,4 +1,4 @@
-//! Rejects request bodies that wrap a file. The gateway stores a body as it is, so it would store the wrapper.
+//! Rejects request bodies that wrap a file. The gateway would store the wrapper with it.
 
 use hay_common::error::ErrorCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
