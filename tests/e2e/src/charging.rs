@@ -126,4 +126,12 @@ async fn charging_tells_each_side_what_came_by_a_share() {
     }
     friend.delete("theirs").await.ok();
     assert_eq!(get(&friend, "/api/nfs/shares/contents").await["contents"], json!([]));
+
+    let import = json!({ "share_ref": made["share_ref"], "target_path": "again" }).to_string();
+    friend.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
+    assert_eq!(get(&friend, "/api/nfs/shares/contents").await["contents"][0]["content_hash"], hash);
+    let share = format!("/api/nfs/shares/{}", made["id"].as_str().unwrap());
+    owner.send(Method::DELETE, &share, &[], "").await.ok();
+    assert_eq!(get(&friend, "/api/nfs/shares/contents").await["contents"], json!([]));
+    assert_eq!(get(&owner, "/api/nfs/shares/contents?to_others=true").await["contents"], json!([]));
 }

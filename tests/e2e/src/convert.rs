@@ -103,7 +103,7 @@ async fn convert_goes_through_every_engine_and_postgresql_however_often_it_is_ki
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn convert_brings_in_the_index_of_shared_contents_while_two_tenants_store_the_same() {
+async fn convert_brings_in_the_index_of_shared_contents_while_tenants_write() {
     let _turn = heavy().await;
     let (holder, seed) = (tempfile::tempdir().unwrap(), seed());
     let url = database(holder.path(), "postgres.url");
@@ -120,6 +120,8 @@ async fn convert_brings_in_the_index_of_shared_contents_while_two_tenants_store_
             run(&[&["--json", "filer", "shared-content"], args, &database].concat()).json()
         })
     };
+    tenants[0].put("reports/", "").await.ok();
+    run(&["permission", "grant", "/reports", "--to", "tenant:other"]);
     let (stored, stop) =
         (std::sync::Arc::new(AtomicU64::new(0)), std::sync::Arc::new(AtomicBool::new(false)));
     let (count, is_over) = (stored.clone(), stop.clone());
@@ -127,7 +129,7 @@ async fn convert_brings_in_the_index_of_shared_contents_while_two_tenants_store_
         while !is_over.load(Ordering::Relaxed) {
             let n = count.load(Ordering::Relaxed);
             for api in &tenants {
-                api.put(&n.to_string(), Pattern::new(seed.wrapping_add(n), 100).bytes()).await.ok();
+                api.put(&format!("reports/{n}"), Pattern::new(seed.wrapping_add(n), 100).bytes()).await.ok();
             }
             count.fetch_add(1, Ordering::Relaxed);
             // Stay slow enough for the merger to keep up.
@@ -142,10 +144,16 @@ async fn convert_brings_in_the_index_of_shared_contents_while_two_tenants_store_
     stop.store(true, Ordering::Relaxed);
     load.await.unwrap();
     let stored = stored.load(Ordering::Relaxed);
-    eventually_async(&format!("the index has all {stored}"), START_WITHIN, || async {
-        let listed = index(&["list", "--tenant", tenant["tenant"].as_str().unwrap(), "--limit", "10000"]);
-        let listed = listed.as_array().unwrap().len() as u64;
-        if listed == stored { Ok(()) } else { Err(listed.to_string()) }
-    })
-    .await;
+    let lists = async |expected: u64| {
+        eventually_async(&format!("the index has {expected} contents"), START_WITHIN, || async {
+            let listed = index(&["list", "--tenant", tenant["tenant"].as_str().unwrap(), "--limit", "10000"]);
+            let listed = listed.as_array().unwrap().len() as u64;
+            if listed == expected { Ok(()) } else { Err(listed.to_string()) }
+        })
+        .await;
+    };
+    lists(stored).await;
+    // The filer's job removes the directory's rows. Equal bytes alone are not listed.
+    run(&["permission", "revoke", "/reports", "--to", "tenant:other"]);
+    lists(0).await;
 }
