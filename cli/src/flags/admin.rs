@@ -12,7 +12,12 @@ use super::MoveArgs;
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClusterCommand {
     /// Show the health of masters, volume servers and metadata; exit with 1 if the cluster is not ready
-    #[command(after_help = "Examples:\n  hay cluster status\n  hay cluster status --json | jq .nodes")]
+    #[command(after_help = "\
+Examples:
+  hay cluster status
+  hay cluster status --json | jq .nodes
+
+A cluster is degraded if it serves requests but some stored data is unreadable. The exit code is then 1 too.")]
     Status,
     /// List the masters and filers with their roles: leader, voter or non-voter
     #[command(
@@ -194,7 +199,7 @@ pub enum VolumeCommand {
     /// List volumes
     #[command(after_help = "Examples:\n  hay volume list\n  hay volume list --lacking")]
     List {
-        /// List only sealed volumes that are under-replicated or have divergent replicas
+        /// List only volumes that are under-replicated or unreadable, or have divergent replicas
         #[arg(long)]
         lacking: bool,
     },
@@ -298,8 +303,9 @@ periodically (--scrub-every). `hay volume show` shows when each replica was last
 result. Corrupt data is repaired from other replicas.
 
 Exit codes with --wait:
-  0  all replicas are intact
-  1  corruption was found, even if it was repaired; or the job failed on every server
+  0  all replicas are intact, apart from deleted needles
+  1  a needle, deletion journal or state file was corrupt, even if it was repaired; or the job failed on
+     every server
   6  the job failed on some servers; the other replicas are intact")]
     Verify(ChoreArgs),
     /// Reclaim deleted space by rewriting every replica of volumes
