@@ -4,7 +4,6 @@ use hay_common::audit::Outcome;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::*;
 use crate::audit::{Attempt, Denial, DenialGroup, DenialLog, PendingDenials, Target};
 use crate::limits::{
     AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
