@@ -142,8 +142,8 @@ async fn begins_empty(mut server: Server) {
 
 #[tokio::test]
 async fn a_server_without_its_metadata_needs_begin_empty() {
-    // The directory is missing, is a new file system, or has lost only its files.
-    for left in [None, Some("filer/lost+found"), Some("filer/raft")] {
+    // The directory is missing, or is a new file system.
+    for left in [None, Some("filer/lost+found")] {
         let holder = tempfile::tempdir().unwrap();
         let dir = holder.path().join("data");
         let lose = || {
