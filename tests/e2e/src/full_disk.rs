@@ -1,12 +1,11 @@
 //! On a full disk, writes are refused and reads continue. Writes resume when space is freed.
 
+mod reclaim;
 pub mod small_disk;
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use crate::harness::{Api, Pattern, Server, Start, eventually_async, heavy, seed};
+use crate::harness::{Answer, Api, Pattern, Server, Start, eventually_async, heavy, seed};
 use small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
@@ -15,13 +14,20 @@ const RESERVE: u64 = 64 * MIB;
 const ROOM: u64 = 160 * MIB;
 /// FREE_SPACE_CHECK is half a second.
 const NOTICED_WITHIN: Duration = Duration::from_secs(120);
-/// Covers garbage collection, sealing, compaction and volume creation. A step that finds no space is retried
-/// a minute later.
-const ROOM_BACK_WITHIN: Duration = Duration::from_secs(400);
 
 struct Stored {
     path: String,
     pattern: Pattern,
+}
+
+#[track_caller]
+fn assert_names_the_reserve(answer: &Answer) {
+    answer.refused(507, "storage_full");
+    let text = answer.text();
+    assert!(
+        text.contains("MiB are free") && text.contains("MiB are reserved (--free-space-reserve)"),
+        "{text}"
+    );
 }
 
 /// Writes files, cycling through `sizes`, until one is refused. Adds the acknowledged ones to `stored`.
@@ -33,7 +39,7 @@ async fn fill(api: &Api, stored: &mut Vec<Stored>, seed: u64, sizes: &[u64], mos
         match answer.status {
             200..300 => stored.push(Stored { path, pattern }),
             _ => {
-                answer.refused(507, "storage_full");
+                assert_names_the_reserve(&answer);
                 assert_eq!(api.get(&path).await.status, 404, "what was refused is not there");
                 return;
             }
@@ -105,7 +111,7 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
     let filled = files_listed(api).await;
     for size in [1, 5_000, 300_000, 7 * MIB] {
         let answer = api.put("full/refused", Pattern::new(seed ^ 77, size).bytes()).await;
-        answer.refused(507, "storage_full");
+        assert_names_the_reserve(&answer);
         assert_eq!(api.get("full/refused").await.status, 404);
     }
     all_whole(api, &stored, "while full").await;
@@ -186,39 +192,4 @@ async fn full_disk_fills_and_empties_under_many_writers() {
     all_whole(&server.api(), &stored, "after a crash while full").await;
     assert!(!server.log().contains("No space left"), "something met a full disk in spite of the reserve");
     drop(server);
-}
-
-/// The files are all in writable volumes, so no space is reclaimed until the masters seal those.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disk_takes_new_files_when_all_old_ones_are_removed() {
-    let _turn = heavy().await;
-    let disk = SmallDisk::new(3 << 30, RESERVE);
-    let reserve = disk.reserve().to_string();
-    let mut args = vec!["--free-space-reserve", &reserve, "--gc-grace", "0s"];
-    // Check for due background jobs every second, and run them unthrottled.
-    args.extend(["--scrub-every", "1s", "--background-rate", "0"]);
-    let args = args.into_iter().map(str::to_owned).collect();
-    let start = Start { dir: Some(disk.path().join("data")), args, port_only: true };
-    let mut server = Server::start_with(start);
-    server.wait_ready();
-    let api = &server.api();
-    let (seed, mut stored) = (seed(), Vec::new());
-    api.put("full/first", "x").await.ok();
-    disk.leave(400 * MIB);
-    fill(api, &mut stored, seed, &[5 * MIB, 9 * MIB], 200).await;
-    println!("{} files until it was full; {} bytes free", stored.len(), disk.free());
-    for file in &stored {
-        api.delete(&file.path).await.ok();
-    }
-    // Larger than the space that is free without reclaiming the deleted files.
-    let again = Pattern::new(seed ^ 77, 100 * MIB);
-    let body = Bytes::from(again.bytes());
-    eventually_async("there is room again", ROOM_BACK_WITHIN, || async {
-        match api.try_put("full/again", body.clone()).await.map_err(|e| e.to_string())? {
-            answer if answer.is_success() => Ok(()),
-            answer => Err(format!("{}: {}", answer.status, answer.text())),
-        }
-    })
-    .await;
-    all_whole(api, &[Stored { path: "full/again".to_owned(), pattern: again }], "afterwards").await;
 }

@@ -1,0 +1,93 @@
+//! The space of deleted files comes back: on a full disk by itself, and otherwise on request.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::small_disk::SmallDisk;
+use super::{MIB, Stored, all_whole, fill};
+use crate::harness::{Pattern, Server, Start, eventually, eventually_async, hay, heavy, seed};
+
+/// Covers garbage collection, sealing, compaction and volume creation.
+const RECLAIMED_WITHIN: Duration = Duration::from_secs(180);
+const FILE_BYTES: u64 = 2 * MIB;
+const FLAGS: [&str; 3] = ["--gc-grace=0s", "--background-rate=0", "--stage-max=0"];
+
+fn run(server: &Server, args: &[&str]) -> Value {
+    hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok().json()
+}
+
+/// The sum of `field` over all volumes.
+fn total(server: &Server, field: &str) -> u64 {
+    let listed = run(server, &["volume", "list", "--json"]);
+    listed["volumes"].as_array().unwrap().iter().map(|volume| volume[field].as_u64().unwrap()).sum()
+}
+
+fn wait_for(server: &Server, field: &str, is_reached: impl Fn(u64) -> bool) {
+    eventually(field, RECLAIMED_WITHIN, || {
+        let total = total(server, field);
+        if is_reached(total) { Ok(()) } else { Err(total.to_string()) }
+    });
+}
+
+/// The disk never has the space that an ordinary new volume needs, all files are in writable volumes, and a
+/// quarter is less garbage than `--compact-garbage`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_takes_new_files_after_a_quarter_or_all_are_deleted() {
+    let _turn = heavy().await;
+    let disk = SmallDisk::new(1 << 30, 256 * MIB);
+    disk.leave(200 * MIB);
+    let mut args = FLAGS.map(str::to_owned).to_vec();
+    args.push(format!("--free-space-reserve={}", disk.reserve()));
+    let server = Server::start_with(Start { dir: Some(disk.path().join("data")), args, port_only: false });
+    let (api, seed, mut stored) = (&server.api(), seed(), Vec::new());
+    fill(api, &mut stored, seed, &[FILE_BYTES], 200).await;
+
+    for (round, one_in) in [(1, 4), (2, 1)] {
+        // Writes alternate between two volumes, so delete pairs of files to spread the garbage evenly.
+        let numbered = std::mem::take(&mut stored).into_iter().enumerate();
+        let (deleted, kept): (Vec<_>, Vec<_>) = numbered.partition(|(n, _)| n / 2 % one_in == 0);
+        stored.extend(kept.into_iter().map(|(_, file)| file));
+        for (_, file) in &deleted {
+            api.delete(&file.path).await.ok();
+        }
+        wait_for(&server, "size_bytes", |bytes| bytes < (stored.len() as u64 + 3) * FILE_BYTES);
+        all_whole(api, &stored, "after compaction").await;
+        // New volumes preallocate a little of the space.
+        for n in 0..deleted.len() as u64 * 2 / 3 {
+            let (path, pattern) =
+                (format!("again/{round}/{n}"), Pattern::new(seed + (round << 20) + n, FILE_BYTES));
+            eventually_async("the space is usable again", RECLAIMED_WITHIN, || async {
+                match api.try_put(&path, pattern.bytes()).await.map_err(|error| error.to_string())? {
+                    answer if answer.is_success() => Ok(()),
+                    answer => Err(format!("{path}: {}", answer.text())),
+                }
+            })
+            .await;
+            stored.push(Stored { path, pattern });
+        }
+    }
+    all_whole(api, &stored, "at the end").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_on_request_covers_writable_volumes() {
+    let server = Server::start_with(Start { args: FLAGS.map(str::to_owned).to_vec(), ..Start::default() });
+    let (api, seed) = (&server.api(), seed());
+    let file = |n: u64, bytes| Stored { path: format!("file/{n}"), pattern: Pattern::new(seed + n, bytes) };
+    // One small file of ten is deleted, and both large files, which leaves their volumes empty.
+    let kept: Vec<Stored> = (0..9).map(|n| file(n, 20_000)).collect();
+    let deleted = [file(9, 20_000), file(10, MIB), file(11, MIB)];
+    for file in kept.iter().chain(&deleted) {
+        api.put(&file.path, file.pattern.bytes()).await.ok();
+    }
+    for file in &deleted {
+        api.delete(&file.path).await.ok();
+    }
+    wait_for(&server, "garbage_bytes", |bytes| bytes >= 2 * MIB + 20_000);
+    run(&server, &["volume", "compact", "--all", "--wait", "--json"]);
+    wait_for(&server, "garbage_bytes", |bytes| bytes == 0);
+    assert!(total(&server, "size_bytes") < MIB);
+    all_whole(api, &kept, "after compaction").await;
+    api.put("file/new", Pattern::new(seed + 12, MIB).bytes()).await.ok();
+}
