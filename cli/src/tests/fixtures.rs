@@ -32,7 +32,7 @@ use crate::{admin, offline};
 const MADE_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-2";
+const NEWEST: &str = "stores-3";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -340,6 +340,20 @@ async fn fill(store: &mut Store, place: &Path) {
     store.does("acme", "DELETE nfs/files/archive/four", "").await;
     store.does("admin", "POST nfs/tenants/initech/suspend", "").await;
 
+    // An open invitation, and a denial in both tenants' audit logs.
+    store
+        .does("globex", "POST nfs/namespaces", r#"{"path":"/shared/plans","members":["tenant:acme"]}"#)
+        .await;
+    store.told.names.insert("invitation".to_owned(), "plans".to_owned());
+    let denied = store.send("globex", "DELETE nfs/files/tenant:acme/secret/plan.txt", &[], Vec::new()).await;
+    assert_eq!(denied.status, 404);
+    let is_logged = async {
+        while !store.asks("acme", "nfs/audit").await.to_string().contains("forbidden") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(150), is_logged).await.unwrap();
+
     // Unfinished uploads.
     let upload = r#"{"path":"archive/later.bin","total_size":600000,"chunk_size":262144}"#;
     let upload = store.does("acme", "POST nfs/upload/init", upload).await;
@@ -467,6 +481,11 @@ async fn goes_on(store: &Store) {
     let ended = store.send("acme", &partial, &headers, b"world".to_vec()).await;
     assert!(ended.status < 300, "{}", ended.text());
 
+    if let Some(name) = store.told.names.get("invitation") {
+        let early = store.send("acme", &format!("PUT nfs/files/shared/{name}/f"), &[], Vec::new()).await;
+        assert_eq!(early.status, 403, "{}", early.text());
+        store.does("acme", &format!("POST nfs/namespaces/{name}/join"), "").await;
+    }
     store.does("acme", "PUT nfs/files/new/file.txt", "new\n").await;
     store.does("acme", "PUT nfs/files/secret/new.bin", long(9 * MIB)).await;
     store.does("acme", "POST nfs/rename", r#"{"from":"reports/","to":"reports-of-then/"}"#).await;
