@@ -23,9 +23,12 @@ pub async fn remove(args: RmArgs, context: Context) -> Result<Exit, Stop> {
     let mut targets = Vec::new();
     for typed in &args.paths {
         let path = RemotePath::parse(typed)?;
+        // In another tenant's tree, `not_found` may be a denial. Send the delete anyway, so that the audit
+        // log shows it. With several paths, a missing one still stops the command before it removes anything.
+        let try_anyway = args.paths.len() == 1 && !args.dry_run && path.as_str().starts_with("tenant:");
         let directory = match stat_either(&context, &path).await {
             Ok(stat) => stat.is_own_directory(),
-            Err(stop) if stop.code == GONE => false,
+            Err(stop) if stop.code == GONE || (try_anyway && stop.exit == Exit::NotFound) => false,
             Err(stop) => return Err(stop.about(&path.shown())),
         };
         if directory && !args.recursive {

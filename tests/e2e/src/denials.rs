@@ -58,6 +58,8 @@ async fn denials_are_kept_apart_by_action_and_tenant_and_shown_to_the_owner() {
     }
     d.put("tenant:B/files/new", "x").await.refused(404, "not_found");
     d.delete("tenant:B/files/data.csv").await.refused(404, "not_found");
+    let removed = hay(&["rm", "/tenant:A/other"], &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", &d_key)]);
+    assert_eq!(removed.code, Some(3));
     // As a viewer, through a revoked link, and in a shared namespace.
     d.put("tenant:C/open/new", "x").await.refused(403, "forbidden");
     d.delete("tenant:C/open/file").await.refused(403, "forbidden");
@@ -73,17 +75,19 @@ async fn denials_are_kept_apart_by_action_and_tenant_and_shown_to_the_owner() {
     server.restart();
     let callers = [
         "read private-name/file () ×1",
-        "read tenant:A/other () ×1",
+        // `hay rm` first looks for a file and for a directory.
+        "read tenant:A/other () ×3",
         "read tenant:B/files/data.csv () ×2",
         "read tenant:nobody/other () ×1",
         "write shared/lab/new () ×1",
+        "write tenant:A/other (delete) ×1",
         "write tenant:B/files/data.csv (delete) ×1",
         "write tenant:B/files/new () ×1",
         "write tenant:C/open/file (delete) ×1",
         "write tenant:C/open/new () ×1",
     ];
     assert_eq!(denials(&server, &d_key, "D", &Value::Null), callers);
-    assert_eq!(denials(&server, &a_key, "A", &d_id), ["read other () ×1"]);
+    assert_eq!(denials(&server, &a_key, "A", &d_id), ["read other () ×3", "write other (delete) ×1"]);
     assert_eq!(
         denials(&server, &b_key, "B", &d_id),
         ["read files/data.csv () ×2", "write files/data.csv (delete) ×1", "write files/new () ×1"]
