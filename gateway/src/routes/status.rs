@@ -41,9 +41,6 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let mut not_ready = reasons(app).await;
     note(&mut not_ready, "master", cluster.as_ref().err());
     note(&mut not_ready, "filer", filer.as_ref().err());
-    not_ready.extend(unusable.into_iter().map(|(name, cause)| {
-        ("gateway".to_owned(), format!("files encrypted under master key {name} cannot be read: {cause}"))
-    }));
     let not_ready: Vec<NotReadyJson> =
         not_ready.into_iter().map(|(role, reason)| NotReadyJson { role, reason }).collect();
     let (cluster, filer) = match (cluster, filer) {
@@ -53,15 +50,19 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let of_tenants = filer.iter().flat_map(|status| &status.tenants).flat_map(over_soft_limits);
     let is_told = filer.as_ref().is_some_and(|status| status.dedup_across_tenants);
     let of_filer = is_told.then(|| ACROSS_TENANTS.to_owned());
-    let warnings = cluster
+    let mut warnings = cluster
         .as_ref()
         .map(|status| status.warnings.iter().cloned().chain(of_tenants).chain(of_filer).collect::<Vec<_>>());
+    for (name, cause) in &unusable {
+        let warning = format!("files encrypted under master key {name} cannot be read: {cause}");
+        warnings.get_or_insert_default().push(warning);
+    }
     let (cluster, filer) = (cluster.as_ref(), filer.as_ref());
     let status = StatusJson {
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,
-        degraded: cluster.is_some_and(|status| status.degraded),
+        degraded: !unusable.is_empty() || cluster.is_some_and(|status| status.degraded),
         warnings,
         durability: filer.map(|status| status.durability.clone()),
         replicas: cluster.map(|status| status.replicas),

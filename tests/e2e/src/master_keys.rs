@@ -32,7 +32,7 @@ fn wait_for_log(server: &Server, words: &[&str]) {
 
 #[track_caller]
 fn assert_usable(server: &Server) {
-    assert_eq!(run(server, &["cluster", "status", "--json"]).ok().json()["ready"], true);
+    assert_eq!(run(server, &["cluster", "status", "--json"]).ok().json()["degraded"], false);
     run(server, &["encryption", "status"]).ok();
     assert!(server.metrics().has(METRIC) && server.metrics().sum(METRIC) == 0.0);
 }
@@ -47,7 +47,7 @@ fn assert_unusable(server: &Server, words: &[&str]) {
             assert!(words.iter().all(|word| ran.text().contains(word)), "{}: {}", ran.shown, ran.text());
         }
     }
-    assert_eq!(run(server, &["cluster", "status", "--json"]).json()["ready"], false);
+    assert_eq!(run(server, &["cluster", "status", "--json"]).json()["degraded"], true);
     assert_eq!(server.metrics().sum(METRIC), 1.0);
     wait_for_log(server, &[&["ERROR", "master key unusable"], words].concat());
 }
