@@ -117,7 +117,10 @@ pub(super) fn requirement(error: &tokio_postgres::Error) -> Option<&'static str>
     let cause = error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<Error>()?;
     let Error::InvalidCertificate(cause) = cause else { return None };
     Some(match cause {
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+        // The last two mean that a trusted CA has the issuer's name, but another key.
+        CertificateError::UnknownIssuer
+        | CertificateError::BadSignature
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "the server's certificate must be signed by a trusted CA: name that CA's file with sslrootcert= or \
              --postgres-ca"
         }
