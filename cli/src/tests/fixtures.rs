@@ -461,7 +461,12 @@ fn write_private(path: &Path, bytes: &[u8]) {
 }
 
 fn told(place: &Path) -> Told {
-    serde_json::from_slice(&fs::read(place.join("told.json")).unwrap()).unwrap()
+    let mut told: Told = serde_json::from_slice(&fs::read(place.join("told.json")).unwrap()).unwrap();
+    // Earlier releases wrongly listed the content of the revoked share.
+    let (_, revoked) = &told.contents["acme nfs/files/secret/plan.txt"];
+    let given = told.answers.get_mut("acme nfs/shares/contents?to_others=true").unwrap();
+    given["contents"].as_array_mut().unwrap().retain(|content| content["content_hash"] != *revoked);
+    told
 }
 
 /// Completes the unfinished uploads and exercises the other operations.
