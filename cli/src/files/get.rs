@@ -33,11 +33,6 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, Stop> {
         return get_folder(&args, &source.as_directory(), &context).await;
     }
     if is_stdout(&args.target) {
-        if context.out.json() {
-            return Err(Stop::usage(
-                "stdout cannot carry both the file and JSON: name a file, or omit --json",
-            ));
-        }
         copy_to_stdout(&context, &source, &Progress::new("fetching"))
             .await
             .map_err(|error| told(Stop::from(error), &source))?;

@@ -138,7 +138,9 @@ impl LocalRoot {
         match place.open(&own, NEW_PART) {
             Ok(fd) => Ok(self.part(place, own, fd, End::Removed)),
             // A file may be writable although its directory is not.
-            Err(Errno::ACCESS | Errno::PERM | Errno::ROFS) if place.existing == Existing::File => {
+            Err(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::NOENT)
+                if place.existing == Existing::File =>
+            {
                 Ok(self.part(place, own, unnamed_file(random)?.into(), End::Unnamed))
             }
             Err(error) => Err(LocalError::Io(error.into())),

@@ -10,7 +10,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, fchown};
 
 use parking_lot::Mutex;
-use rustix::fs::{Access, AtFlags, FileType, Mode, OFlags, accessat, fgetxattr, flistxattr, openat, statat};
+use rustix::fs::{
+    Access, AtFlags, FallocateFlags, FileType, Mode, OFlags, accessat, fallocate, fgetxattr, flistxattr,
+    openat, statat,
+};
 use rustix::io::Errno;
 
 use super::local::LocalError;
@@ -96,8 +99,17 @@ pub fn copy_into(mut new: &File, mut old: &File) -> io::Result<()> {
     // Two names of one download may be links to the same file, whose writes must not interleave.
     static COPYING: Mutex<()> = Mutex::new(());
     let _exclusive = COPYING.lock();
+    // Reserve the space first, so that a full disk leaves the old contents intact.
+    let length = new.metadata()?.len();
+    if let Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) =
+        fallocate(old, FallocateFlags::KEEP_SIZE, 0, length)
+    {
+        return Err(error.into());
+    }
     new.rewind()?;
-    old.set_len(0)?;
-    io::copy(&mut new, &mut old)?;
-    old.sync_data()
+    let copied =
+        io::copy(&mut new, &mut old).and_then(|_| old.set_len(length)).and_then(|()| old.sync_data());
+    copied.map_err(|error| {
+        io::Error::new(error.kind(), format!("{error}; the file is partly overwritten, so fetch it again"))
+    })
 }

@@ -35,7 +35,11 @@ async fn compact(turn: &Turn<'_>) -> Result<String, Undone> {
     loop {
         let began = turn.now();
         let step = turn.blocking(|store| store.compact()).await?;
-        let Compacted { moved_bytes, done_bytes, of_bytes, next } = step.map_err(undone)?;
+        let Compacted { moved_bytes, done_bytes, of_bytes, next } = step.map_err(|error| {
+            // A step's size says nothing about which other volumes would fit.
+            let undone = undone(error);
+            Undone { no_room_for: undone.no_room_for.map(|_| u64::MAX), ..undone }
+        })?;
         match next {
             Next::Step => {}
             Next::Over(freed_bytes) => {

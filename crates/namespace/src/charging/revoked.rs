@@ -1,16 +1,17 @@
 //! Decides whether an imported content is still open to its importer. A revocation writes only one marker, so
 //! the rows of [`super::shared`] outlive it and are filtered when they are listed.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
-use hay_common::ids::{ContentHash, TenantId};
+use hay_common::ids::{ContentHash, ShareId, TenantId};
 
 use crate::leaves;
 use crate::limits::IMPORTER_SCAN_ROWS_MAX;
-use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::charging::{ImportedRow, ShareType, Source};
 use crate::schema::keys;
+use crate::schema::shares::{ShareRow, share};
 use crate::schema::values::{Content, EntryRow, Row};
 use crate::shares::is_withdrawn;
 
@@ -19,8 +20,8 @@ pub(super) fn is_open(rows: &dyn Rows, source: &Source) -> Result<bool, RowsErro
     source.revocable.map_or(Ok(true), |share| Ok(!is_withdrawn(rows, share)?))
 }
 
-/// For each content of a tenant's revocable files, whether one of those files can still be read.
-type Readable = BTreeMap<ContentHash, bool>;
+/// For each content of a tenant's revocable files, their shares. `None` stands for those that are revoked.
+type Readable = BTreeMap<ContentHash, BTreeSet<Option<ShareId>>>;
 
 /// The revocation checks of one query.
 pub(super) struct Revocations<'r> {
@@ -37,7 +38,7 @@ impl<'r> Revocations<'r> {
     /// Returns the type of a share that still gives `importer` the content, or `None` if all are revoked.
     pub fn open_type(
         &mut self,
-        importer: TenantId,
+        (owner, importer): (TenantId, TenantId),
         hash: &ContentHash,
         row: &ImportedRow,
     ) -> Result<Option<ShareType>, RowsError> {
@@ -47,7 +48,16 @@ impl<'r> Revocations<'r> {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(scan(self.rows, importer, &mut self.rows_left)?),
             };
-            return Ok((readable.get(hash) != Some(&false)).then_some(row.first.by));
+            let Some(shares) = readable.get(hash).filter(|shares| shares.contains(&None)) else {
+                return Ok(Some(row.first.by));
+            };
+            // Another owner's share must not count, or this owner would learn of it.
+            for id in shares.iter().flatten() {
+                if read::<ShareRow>(self.rows, &share(owner, *id))?.is_some() {
+                    return Ok(Some(row.first.by));
+                }
+            }
+            return Ok(None);
         }
         for source in &row.sources {
             if is_open(self.rows, source)? {
@@ -84,7 +94,7 @@ fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<Read
             Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
         };
         for chunk in chunks {
-            *readable.entry(chunk.hash).or_default() |= is_open;
+            readable.entry(chunk.hash).or_default().insert(is_open.then_some(share));
         }
     }
     Ok(if *rows_left == 0 { Readable::new() } else { readable })

@@ -161,8 +161,8 @@ pub fn contents(
     rows.look_ahead(sources.collect::<BTreeSet<_>>().into_iter().map(withdrawn).collect())?;
     let mut revocations = Revocations::new(rows);
     for (hash, other, row) in page {
-        let importer = if wanted.side == Side::From { who.tenant } else { other };
-        let by = revocations.open_type(importer, &hash, &row)?;
+        let tenants = if wanted.side == Side::From { (other, who.tenant) } else { (who.tenant, other) };
+        let by = revocations.open_type(tenants, &hash, &row)?;
         found.extend(by.map(|by| SharedContent { hash, other, row: SharedContentRow { by, ..row.first } }));
     }
     Ok((found, more.then_some(last)))

@@ -9,7 +9,16 @@ use super::AddressError;
 /// Option values by name. `host`, `hostaddr` and `port` are comma-separated lists.
 pub(super) type Options = BTreeMap<String, String>;
 
-/// As in libpq, the last value of a repeated option wins, and an empty value means the default.
+/// The last value of a repeated option wins, as in libpq. The lists accumulate instead, as in earlier releases.
+fn insert(options: &mut Options, name: String, value: String) {
+    let is_list = ["host", "hostaddr", "port"].contains(&name.as_str());
+    match options.get_mut(&name) {
+        Some(list) if is_list && !list.is_empty() && !value.is_empty() => *list = format!("{list},{value}"),
+        _ => drop(options.insert(name, value)),
+    }
+}
+
+/// An empty value means the default.
 pub(super) fn parse(text: &str) -> Result<Options, AddressError> {
     let options = match text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://")) {
         Some(rest) => url(rest),
@@ -28,7 +37,7 @@ fn url(text: &str) -> Option<Options> {
     let mut options = Options::new();
     let mut set = |name: &str, value: &str| {
         let decode = |text| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
-        options.insert(decode(name)?, decode(value)?);
+        insert(&mut options, decode(name)?, decode(value)?);
         Some(())
     };
     // An `@` may also be part of an option's value.
@@ -41,6 +50,10 @@ fn url(text: &str) -> Option<Options> {
     let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+    // This is the rest of a password with an unescaped `@`, which errors must not show as a host.
+    if authority.contains('@') {
+        return None;
+    }
     let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Option<_>>()?;
     set("user", user)?;
     set("password", password)?;
@@ -84,8 +97,26 @@ fn keywords(mut text: &str) -> Option<Options> {
                 (Some(next), _) => value.push(next),
             }
         }
-        options.insert(name.trim_end().to_owned(), value);
+        insert(&mut options, name.trim_end().to_owned(), value);
         text = chars.as_str().trim_start();
     }
     Some(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_hosts_accumulate() {
+        for text in ["host=a user=x host=b user=y", "postgres://x@a/?host=b&user=y"] {
+            let options = parse(text).unwrap();
+            assert_eq!((options["host"].as_str(), options["user"].as_str()), ("a,b", "y"), "{text}");
+        }
+    }
+
+    #[test]
+    fn part_of_a_password_is_never_taken_for_a_host() {
+        assert!(matches!(parse("postgres://hay:p@ssw0rd@db/hay"), Err(AddressError::Malformed)));
+    }
 }
