@@ -87,14 +87,13 @@ async fn transfers_write_into_pipes() {
         cmp fifo expected & $HAY get -r /targets-pipes .; wait $!
         (tar xBOf fifo | cmp - expected) & $HAY archive /targets-pipes -o fifo; wait $!
         $HAY get /targets-pipes/fifo /dev/stdout | cmp - expected
+        $HAY get /targets-pipes/fifo - --json | cmp - expected
         test -p fifo";
     succeeds(&server, dir.path(), script);
     let early = shell(&server, dir.path(), "head -c 1 fifo >/dev/null & $HAY get /targets-pipes/fifo fifo");
     assert_eq!(early.status.code(), Some(1), "the reader did not get the file");
-    for arguments in ["/targets-pipes/fifo - --json", "-r /targets-pipes -"] {
-        let refused = shell(&server, dir.path(), &format!("$HAY get {arguments}"));
-        assert_eq!((refused.status.code(), refused.stdout.len() < 200), (Some(2), true), "{arguments}");
-    }
+    let refused = shell(&server, dir.path(), "$HAY get -r /targets-pipes -");
+    assert_eq!((refused.status.code(), refused.stdout.len()), (Some(2), 0));
 }
 
 #[tokio::test]
