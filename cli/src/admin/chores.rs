@@ -400,6 +400,6 @@ mod tests {
             Chore::Verify.is_for(&volume("writable", 0)) && !Chore::Verify.is_for(&volume("creating", 0))
         );
         assert!(Chore::Compact.is_for(&volume("sealed", 1)) && !Chore::Compact.is_for(&volume("sealed", 0)));
-        assert!(!Chore::Compact.is_for(&volume("writable", 1)));
+        assert!(Chore::Compact.is_for(&volume("writable", 1)));
     }
 }

@@ -39,6 +39,7 @@ mod counts;
 mod dedup;
 #[cfg(test)]
 mod denials;
+#[cfg(test)]
 mod encryption;
 #[cfg(test)]
 mod feed;
@@ -58,6 +59,7 @@ mod http;
 mod indistinguishable;
 #[cfg(test)]
 mod invitations;
+#[cfg(test)]
 mod keys;
 #[cfg(test)]
 mod kill;

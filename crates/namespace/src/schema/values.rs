@@ -56,7 +56,8 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 6 adds:
 /// - mount paths that an invitation reserves ([`crate::spaces::RESERVED_SINCE`]);
-/// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]).
+/// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]);
+/// - the shares through which a content was imported ([`crate::charging::shared::SOURCES_SINCE`]).
 pub const STATE_VERSION: u8 = 6;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
