@@ -176,3 +176,16 @@ fn line(finding: &Finding, does: &str) -> String {
 fn shown_lines(text: &str) -> String {
     text.split('\n').map(shown).collect::<Vec<_>>().join("\n")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_or_missing_tier_directory_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        for path in [dir.path().to_owned(), dir.path().join("missing")] {
+            assert!(without_files(&path).unwrap().all().any(|finding| finding.wrong), "{}", path.display());
+        }
+    }
+}

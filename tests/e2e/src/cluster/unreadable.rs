@@ -29,6 +29,10 @@ async fn cluster_a_lost_only_replica_degrades_the_status() {
         assert!(status.text().contains(words), "{}", status.text());
     }
     admin(&cluster, &["volume", "repair", "--all", "--yes"]).fails_naming(&["bring one back"]);
+    let key = cluster.directory("cluster.key");
+    let source = ["--masters", &cluster.masters()[0], "--cluster-key", key.to_str().unwrap()];
+    let listed = hay(&[&["filer", "find-backup", "--list"], &source[..]].concat(), &[]);
+    assert_eq!(listed.code, Some(6), "a lost volume may hold a backup: {listed:?}");
     // Other data can be stored and read, so probes must keep passing.
     admin(&cluster, &["wait"]).ok();
     logs(&mut cluster, "master-1", "volumes are unreadable");
