@@ -171,7 +171,9 @@ async fn tls_options_work_and_certificate_errors_say_what_is_required() {
     let trusted = format!("sslrootcert={}", certificate.display());
     // Returns the TLS version and the client's name, or the error.
     let connect = async |options: &str| {
-        let address = parse(&format!("host=localhost port={port} user=postgres dbname=postgres {options}"));
+        // Repeated hosts accumulate, so the default is left out if a case names its own host.
+        let host = if options.contains("host=") { "" } else { "host=localhost" };
+        let address = parse(&format!("port={port} user=postgres dbname=postgres {host} {options}"));
         let sql = "SELECT concat(version, client_dn) FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         match address.connect().await {
             Ok(link) => link.query_one(sql, &[]).await.unwrap().get::<_, String>(0),
