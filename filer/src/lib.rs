@@ -3,10 +3,10 @@
 //! The state machine itself is the `hay-namespace` crate. `store` keeps its rows in an embedded engine, and
 //! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its messages.
 
-mod awaited;
 mod grpc;
 mod limits;
 pub mod postgres;
+mod row_watch;
 pub mod server;
 pub mod store;
 
@@ -14,5 +14,5 @@ pub use hay_namespace::command::{Bootstrapped, TokenHash};
 pub use postgres::{Address as PostgresAddress, AddressError as PostgresAddressError};
 pub use postgres::{SharedContent, Steps as SharedContentSteps};
 pub use server::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, StartError};
-pub use server::{ConversionError, Progress, from_postgres, go_on_alone, into_postgres, note_restored};
+pub use server::{ConversionError, Progress, force_single_node, from_postgres, into_postgres, mark_restored};
 pub use server::{PackerConfig, StoreNeedles};

@@ -7,79 +7,79 @@ use hay_common::limits::{CHANGES_WAIT_STEP, CHANGES_WAITING_MAX, KIB, MIB};
 // ---- filer ----
 
 /// Interval at which log time advances when no other command advances it.
-pub const LOG_TIME_TICK: Duration = Duration::from_secs(10);
+pub const LOG_TIME_TICK_INTERVAL: Duration = Duration::from_secs(10);
 
 // ---- filer, garbage collection ----
 
 /// Copies marked for deletion by one command, and needles deleted by one call. At most `RPC_BATCH_ITEMS_MAX`.
-pub const COLLECT_BATCH_MAX: usize = 512;
+pub const GC_BATCH_MAX: usize = 512;
 /// Marking commands per round, before the needles are deleted. A larger round gives more needles per volume.
-pub const CONDEMNS_PER_ROUND: usize = 16;
+pub const GC_MARK_COMMANDS_MAX: usize = 16;
 /// Poll interval of the garbage collector, unless the grace period is shorter.
-pub const COLLECT_EVERY: Duration = Duration::from_secs(30);
+pub const GC_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum poll interval of the garbage collector.
-pub const COLLECT_EVERY_MIN: Duration = Duration::from_millis(500);
+pub const GC_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// Maximum backoff of the garbage collector when it makes no progress.
-pub const COLLECT_AGAIN_MAX: Duration = Duration::from_secs(300);
+pub const GC_BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// After each batch, the garbage collector pauses for this multiple of the batch's duration.
-pub const COLLECT_REST_FACTOR: u32 = 1;
+pub const GC_THROTTLE_FACTOR: u32 = 1;
 /// Interval between deduplication scans, which find contents with copies in several tenants.
-pub const MERGE_EVERY: Duration = Duration::from_secs(3600);
+pub const MERGE_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum backoff for copies that could not be merged. The backoff starts at two hours and doubles.
-pub const MERGE_AGAIN_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const MERGE_BACKOFF_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of unmergeable contents whose backoff is tracked.
-pub const MERGE_UNJOINED_MAX: usize = 64 * 1_024;
-/// Interval between deduplication scans when `MERGE_UNJOINED_MAX` is exceeded.
-pub const MERGE_EVERY_FULL: Duration = Duration::from_secs(24 * 3600);
+pub const MERGE_BACKOFF_ENTRIES_MAX: usize = 64 * 1_024;
+/// Interval between deduplication scans when `MERGE_BACKOFF_ENTRIES_MAX` is exceeded.
+pub const MERGE_INTERVAL_WHEN_FULL: Duration = Duration::from_secs(24 * 3600);
 /// Copies examined in one deduplication step.
-pub const MERGE_LOOK_MAX: usize = 4_096;
+pub const MERGE_SCAN_COPIES_MAX: usize = 4_096;
 /// Tenants whose references one merge command moves to another copy.
 pub const MERGE_HOLDERS_MAX: u32 = 256;
 /// After each step, the deduplication job pauses for this multiple of the step's duration.
-pub const MERGE_REST_FACTOR: u32 = 4;
+pub const MERGE_THROTTLE_FACTOR: u32 = 4;
 
 /// Age at which a needle that no metadata names counts as an orphan. It exceeds the lifetime of any session
 /// that could still commit the needle, plus any plausible clock error.
-pub const STRAY_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
+pub const ORPHAN_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Copies that one consistency check call reads to verify that they exist.
 pub const CHECK_COPIES_MAX: usize = 256;
 /// Concurrent reads during such a call.
 pub const CHECK_READS_MAX: usize = 8;
 /// Maximum pause after each page of a consistency check. The pause otherwise equals the page's duration, and
 /// is capped because a client is waiting.
-pub const CHECK_REST_MAX: Duration = Duration::from_secs(1);
+pub const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 // ---- filer, queries and background jobs ----
 
 /// Entries of a pending rename that one background command moves. All other commands wait meanwhile.
-pub const CARRIED_AT_ONCE: u32 = 250;
+pub const RENAME_STEP_ENTRIES_MAX: u32 = 250;
 /// Directory renames of one tenant that may be queued. They run one at a time, and further ones are refused.
 pub const RENAMES_WAITING_MAX: usize = 16;
 /// Maximum size of a key's encrypted secret.
-pub const SEALED_SECRET_BYTES_MAX: usize = 1_024;
+pub const ENCRYPTED_SECRET_BYTES_MAX: usize = 1_024;
 /// Default retention of daily usage records.
-pub const USAGE_KEPT: Duration = Duration::from_secs(400 * 24 * 3600);
+pub const USAGE_RETENTION: Duration = Duration::from_secs(400 * 24 * 3600);
 /// Daily usage records that one command expires.
-pub const USAGE_FORGOTTEN_MAX: u32 = 1_000;
+pub const USAGE_EXPIRE_BATCH_MAX: u32 = 1_000;
 /// Interval for checking whether a day has ended or the charging mode has changed. Each check reads two rows.
-pub const USAGE_LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const USAGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Tenants whose meters one command updates. All other commands wait meanwhile.
-pub const METERS_AT_ONCE: usize = 256;
+pub const METER_BATCH_MAX: usize = 256;
 /// Interval for recomputing charges for contents that several tenants share, if the charging mode requires
 /// it.
-pub const RECKON_EVERY: Duration = Duration::from_secs(3600);
+pub const CHARGING_INTERVAL: Duration = Duration::from_secs(3600);
 /// Content references that the charging job scans in one snapshot.
-pub const RECKON_LOOK_MAX: usize = 16 * 1_024;
+pub const CHARGING_PAGE_ROWS_MAX: usize = 16 * 1_024;
 /// After each page, the charging job pauses for this multiple of the page's duration.
-pub const RECKON_REST_FACTOR: u32 = 4;
+pub const CHARGING_THROTTLE_FACTOR: u32 = 4;
 /// Interval at which the charging job saves its progress, so that a new leader can resume.
-pub const RECKON_NOTED_EVERY: Duration = Duration::from_secs(10);
+pub const CHARGING_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
 /// Size of one RocksDB memtable. Most of its data may be staged contents that are waiting to be packed.
-pub const MEMTABLE_PART_BYTES: usize = 4 * MIB;
+pub const SMALL_MEMTABLE_BYTES: usize = 4 * MIB;
 /// Maximum number of those memtables, not counting the active one.
-pub const MEMTABLE_PARTS_MAX: i32 = 12;
+pub const SMALL_MEMTABLES_MAX: i32 = 12;
 /// Size of one RocksDB memtable in the per-tenant layout.
 pub const MEMTABLE_BYTES: usize = 10 * MIB;
 /// Maximum number of memtables in the per-tenant layout, including the active one.
@@ -89,12 +89,12 @@ pub const TENANT_FAMILIES_MAX: usize = 256;
 /// Rows in the metadata writer's private cache.
 pub const HOT_ROWS_MAX: usize = 16 * 1_024;
 /// Maximum number of one subject's permission tuples that are cached together as a range.
-pub const TUPLES_TOGETHER_MAX: usize = 32;
+pub const CACHED_RANGE_TUPLES_MAX: usize = 32;
 
 // ---- filer, shares between tenants ----
 
 /// Files, directories and chunks that an import adds in each later commit. All other commands wait meanwhile.
-pub const IMPORTED_AT_ONCE: u32 = 250;
+pub const IMPORT_STEP_ITEMS_MAX: u32 = 250;
 
 // ---- filer, on PostgreSQL ----
 
@@ -112,7 +112,7 @@ pub const POSTGRES_CONFLICTS_MAX: u32 = 12;
 /// Files that one transaction of a shared-content index job updates.
 pub const SHARED_INDEX_PAGE_FILES: usize = 256;
 /// Interval at which the lease holder looks for jobs of the shared-content index.
-pub const SHARED_INDEX_POLL: Duration = Duration::from_secs(1);
+pub const SHARED_INDEX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that an upgrade of the shared-content index waits for a table lock, while commands queue behind it.
 pub const SHARED_INDEX_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Rows fetched per query during a large scan.
@@ -120,7 +120,7 @@ pub const POSTGRES_PAGE_ROWS_MAX: usize = 1_024;
 /// The default of `connect_timeout`: how long one host may take to complete a connection or a health check.
 pub const POSTGRES_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between the health checks of a host that has open connections.
-pub const POSTGRES_HEALTH_CHECK_EVERY: Duration = Duration::from_secs(2);
+pub const POSTGRES_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for a statement, including lock waits, and for an idle open transaction.
 pub const POSTGRES_STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle time after which both ends of a connection start sending TCP keepalives.
@@ -132,65 +132,65 @@ pub const POSTGRES_KEEPALIVE_RETRIES: u32 = 3;
 /// Duration of the lease for background jobs. Another filer takes over if the holder is silent for this long.
 pub const POSTGRES_LEASE: Duration = Duration::from_secs(15);
 /// Interval at which the holder renews the lease.
-pub const POSTGRES_LEASE_RENEWED: Duration = Duration::from_secs(3);
+pub const POSTGRES_LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(3);
 
 // ---- change feeds ----
 
 /// Default retention of change records, in log time.
-pub const CHANGES_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const CHANGES_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Interval at which a filer polls a shared database for changes, once for all waiting clients.
-pub const CHANGES_LOOK_EVERY: Duration = Duration::from_millis(500);
+pub const CHANGES_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Concurrent change-feed reads per filer. Further ones wait, so that busy feeds cannot starve other reads.
-pub const CHANGES_LOOKS_MAX: usize = 4;
-const _: () = assert!(CHANGES_LOOKS_MAX < POSTGRES_READS_MAX && CHANGES_LOOKS_MAX < METADATA_READS_MAX);
+pub const CHANGES_READS_MAX: usize = 4;
+const _: () = assert!(CHANGES_READS_MAX < POSTGRES_READS_MAX && CHANGES_READS_MAX < METADATA_READS_MAX);
 /// Caught-up callers and cursors that a filer remembers. Enough for several gateways with the maximum number
 /// of waiters.
-pub const CHANGES_QUIET_MAX: usize = 8 * CHANGES_WAITING_MAX;
+pub const CHANGES_WAITERS_CACHED_MAX: usize = 8 * CHANGES_WAITING_MAX;
 /// How long a caught-up cursor is remembered. A waiting gateway polls again within this time.
-pub const CHANGES_QUIET_KEPT: Duration = Duration::from_secs(10);
-const _: () = assert!(CHANGES_WAIT_STEP.as_millis() * 2 < CHANGES_QUIET_KEPT.as_millis());
+pub const CHANGES_WAITER_TTL: Duration = Duration::from_secs(10);
+const _: () = assert!(CHANGES_WAIT_STEP.as_millis() * 2 < CHANGES_WAITER_TTL.as_millis());
 /// Delay after the first change, so that further changes can be returned in the same page.
-pub const CHANGES_GATHERED: Duration = Duration::from_millis(20);
+pub const CHANGES_BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Consecutive commands that expire change records, before log time advances and other jobs run.
-pub const CHANGES_FORGETS_MAX: usize = 64;
+pub const EXPIRE_COMMANDS_MAX: usize = 64;
 
 // ---- audit log ----
 
 /// Default retention of audit records, in log time.
-pub const AUDIT_KEPT: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const AUDIT_RETENTION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Audit records that one command expires.
-pub const AUDIT_FORGOTTEN_MAX: usize = 1_024;
+pub const AUDIT_EXPIRE_BATCH_MAX: usize = 1_024;
 /// Denial records retained per tenant. Beyond this the oldest are dropped, so that a flood cannot fill the
 /// disk.
-pub const AUDIT_DENIALS_KEPT_MAX: u32 = 100_000;
+pub const AUDIT_DENIALS_RETAINED_MAX: u32 = 100_000;
 /// Repeated cross-tenant reads of a file by one caller within this time are recorded once.
-pub const AUDIT_READ_AGAIN: Duration = Duration::from_secs(3600);
+pub const AUDIT_READ_DEDUP_WINDOW: Duration = Duration::from_secs(3600);
 /// Cross-tenant reads that one command records.
-pub const AUDIT_READS_TOGETHER_MAX: usize = 256;
+pub const AUDIT_READS_PER_COMMAND_MAX: usize = 256;
 /// Capacity of the queue of reads to be recorded. Further readers wait to enqueue.
 pub const AUDIT_READS_WAITING_MAX: usize = 4_096;
 /// Recently recorded cross-tenant reads that a filer remembers.
-pub const AUDIT_READS_KNOWN_MAX: usize = 16 * 1_024;
+pub const AUDIT_RECENT_READS_MAX: usize = 16 * 1_024;
 /// Delay between the first denial and writing the accumulated denials.
-pub const AUDIT_DENIALS_GATHERED: Duration = Duration::from_secs(1);
+pub const AUDIT_DENIALS_BATCH_DELAY: Duration = Duration::from_secs(1);
 /// Denial records written by one command.
 pub const AUDIT_DENIALS_PER_COMMAND_MAX: usize = 64;
 /// Minimum interval between writes of denials.
-pub const AUDIT_DENIALS_EVERY: Duration = Duration::from_secs(60);
+pub const AUDIT_DENIALS_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping filer tries to write its pending denials.
-pub const AUDIT_DENIALS_LAST_WAIT: Duration = Duration::from_secs(1);
+pub const AUDIT_DENIALS_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval for logging the heads of the audit chains.
-pub const AUDIT_HEADS_EVERY: Duration = Duration::from_secs(10 * 60);
+pub const AUDIT_HEADS_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Audit chains examined by one query.
-pub const AUDIT_CHAINS_AT_ONCE: usize = 1_000;
+pub const AUDIT_CHAINS_PAGE_MAX: usize = 1_000;
 
 // ---- metadata backups ----
 
 /// A backup's export file is deleted after going unread for one to two times this duration. It can be as
 /// large as the metadata.
-pub const BACKUP_UNREAD: Duration = Duration::from_secs(3 * 3600);
+pub const BACKUP_DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 /// Timeout for a backup's snapshot, which may never appear if the disk is full.
-pub const BACKUP_SNAPSHOT_WAIT: Duration = Duration::from_secs(3600);
+pub const BACKUP_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 // ---- staged contents ----
 
@@ -200,9 +200,9 @@ pub const STAGE_BYTES_DEFAULT: u32 = 8 * KIB as u32;
 /// packed.
 pub const STAGED_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Poll interval of the packer. It runs more often when more is staged than one call stores.
-pub const PACK_EVERY: Duration = Duration::from_millis(500);
+pub const PACK_INTERVAL: Duration = Duration::from_millis(500);
 /// Retry interval of the packer after a failure.
-pub const PACK_AGAIN: Duration = Duration::from_secs(1);
+pub const PACK_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Bytes of staged contents that the packer stores in one call.
 pub const PACK_BYTES: usize = MIB;
 /// Staged contents that the packer stores in one call. At most `RPC_BATCH_ITEMS_MAX`.

@@ -22,12 +22,15 @@ impl RetryPolicy {
         if attempt >= self.attempts_max {
             return None;
         }
-        let whole = self
-            .pause_first
-            .saturating_mul(1u32.checked_shl(attempt.saturating_sub(1)).unwrap_or(u32::MAX))
-            .min(self.pause_max);
-        let share = f64::from(random.u32()) / f64::from(u32::MAX);
-        Some(whole.mul_f64(0.5 + share / 2.0))
+        let jitter = f64::from(random.u32()) / f64::from(u32::MAX);
+        Some(self.backoff(attempt).mul_f64(0.5 + jitter / 2.0))
+    }
+
+    /// Returns the delay before retry number `attempt` without jitter, for a task that is the only one to
+    /// retry. Ignores `attempts_max`.
+    pub fn backoff(&self, attempt: u32) -> Duration {
+        let factor = 1u32.checked_shl(attempt.saturating_sub(1)).unwrap_or(u32::MAX);
+        self.pause_first.saturating_mul(factor).min(self.pause_max)
     }
 }
 
@@ -37,7 +40,7 @@ mod tests {
     use crate::random::SeededRandom;
 
     #[test]
-    fn it_ends_and_stays_below_its_bound() {
+    fn delays_are_bounded_and_attempts_end() {
         let policy = RetryPolicy {
             attempts_max: 40,
             pause_first: Duration::from_millis(10),

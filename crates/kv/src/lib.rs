@@ -58,7 +58,7 @@ impl Batch {
 #[derive(Debug, thiserror::Error)]
 pub enum KvError {
     /// The files are corrupt, and the store must be rebuilt.
-    #[error("its files are damaged: {0}")]
+    #[error("database files are corrupt: {0}")]
     Damaged(Box<dyn Error + Send + Sync>),
     /// An I/O error, such as a full disk.
     #[error("{0}")]

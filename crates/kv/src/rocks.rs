@@ -15,7 +15,7 @@ const MEMTABLE_BYTES: usize = 2 << 20;
 const OPEN_FILES_MAX: i32 = 384;
 /// The table cache has four shards. With RocksDB's default of 64, some shards fill long before the cache
 /// does.
-const OPEN_FILES_PARTS_BITS: i32 = 2;
+const TABLE_CACHE_SHARD_BITS: i32 = 2;
 
 /// A RocksDB database. It owns its directory, which can be deleted as a unit.
 pub struct RocksDb {
@@ -27,14 +27,14 @@ impl RocksDb {
     /// Opens or creates the database in `dir`. `cache_bytes` covers data blocks, filters and indexes.
     pub fn open(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
         let cache = Cache::new_lru_cache(cache_bytes);
-        let db = DB::open(&options(&cache), dir).map_err(failed)?;
+        let db = DB::open(&options(&cache), dir).map_err(kv_error)?;
         Ok(Self { db, cache })
     }
 
     /// Opens the existing database in `dir` read-only. RocksDB writes only its info log.
-    pub fn open_to_read(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
+    pub fn open_read_only(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
         let cache = Cache::new_lru_cache(cache_bytes);
-        let db = DB::open_for_read_only(&options(&cache), dir, false).map_err(failed)?;
+        let db = DB::open_for_read_only(&options(&cache), dir, false).map_err(kv_error)?;
         Ok(Self { db, cache })
     }
 }
@@ -68,21 +68,21 @@ fn options(cache: &Cache) -> Options {
     options.set_compaction_readahead_size(256 << 10);
     options.set_writable_file_max_buffer_size(256 << 10);
     options.set_max_open_files(OPEN_FILES_MAX);
-    options.set_table_cache_num_shard_bits(OPEN_FILES_PARTS_BITS);
+    options.set_table_cache_num_shard_bits(TABLE_CACHE_SHARD_BITS);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
     options.set_stats_dump_period_sec(0);
     options
 }
 
-fn failed(error: rocksdb::Error) -> KvError {
+fn kv_error(error: rocksdb::Error) -> KvError {
     match error.kind() {
         ErrorKind::Corruption => KvError::Damaged(error.into()),
         _ => KvError::Io(error.into()),
     }
 }
 
-fn written(synced: bool) -> WriteOptions {
+fn write_options(synced: bool) -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(synced);
     options
@@ -90,7 +90,7 @@ fn written(synced: bool) -> WriteOptions {
 
 impl Engine for RocksDb {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        let found = self.db.get_pinned(key).map_err(failed)?;
+        let found = self.db.get_pinned(key).map_err(kv_error)?;
         Ok(found.map(|value| value.to_vec()))
     }
 
@@ -107,7 +107,7 @@ impl Engine for RocksDb {
             found.push((key.to_vec(), value.to_vec()));
             rows.next();
         }
-        rows.status().map_err(failed)?;
+        rows.status().map_err(kv_error)?;
         Ok(found)
     }
 
@@ -119,7 +119,7 @@ impl Engine for RocksDb {
                 None => changes.delete(key),
             }
         }
-        self.db.write_opt(changes, &written(synced)).map_err(failed)
+        self.db.write_opt(changes, &write_options(synced)).map_err(kv_error)
     }
 
     fn delete_range(&self, from: &[u8], to: &[u8]) -> Result<(), KvError> {
@@ -128,7 +128,7 @@ impl Engine for RocksDb {
         }
         let mut changes = WriteBatch::default();
         changes.delete_range(from, to);
-        self.db.write_opt(changes, &written(false)).map_err(failed)
+        self.db.write_opt(changes, &write_options(false)).map_err(kv_error)
     }
 
     fn memory_bytes(&self) -> u64 {

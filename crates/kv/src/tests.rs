@@ -32,7 +32,7 @@ fn all(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 /// Applies the same seeded random operations to an engine and a map, and compares them.
-fn agrees_with_a_map(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
+fn check_against_model(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut model = BTreeMap::new();
     for round in 0..300 {
@@ -61,8 +61,8 @@ fn agrees_with_a_map(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<u8
             assert_eq!(engine.get(&key).unwrap(), model.get(&key).cloned(), "seed {seed}, round {round}");
         }
         let found = engine.scan(&from, &to, 50).unwrap();
-        let wanted = model.iter().filter(|(key, _)| **key >= from && **key < to).take(50);
-        assert_eq!(found, wanted.map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>(), "seed {seed}");
+        let expected = model.iter().filter(|(key, _)| **key >= from && **key < to).take(50);
+        assert_eq!(found, expected.map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>(), "seed {seed}");
     }
     assert_eq!(all(engine), model, "seed {seed}");
     assert!(engine.memory_bytes() > 0);
@@ -70,26 +70,26 @@ fn agrees_with_a_map(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<u8
 }
 
 #[test]
-fn engines_agree_with_a_map_and_with_each_other() {
+fn engines_match_the_model() {
     for seed in 0..5 {
-        let model = agrees_with_a_map(&Memory::default(), seed);
+        let model = check_against_model(&Memory::default(), seed);
         for OnDisk { open, tables } in ON_DISK {
             let dir = tempfile::tempdir().unwrap();
-            assert_eq!(agrees_with_a_map(&*open(dir.path()).unwrap(), seed), model);
+            assert_eq!(check_against_model(&*open(dir.path()).unwrap(), seed), model);
             assert_eq!(all(&*open(dir.path()).unwrap()), model, "after a restart, {tables}, seed {seed}");
         }
     }
 }
 
 #[test]
-fn who_only_looks_sees_all_and_writes_nothing() {
+fn read_only_open_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let model = agrees_with_a_map(&LevelDb::open(dir.path(), CACHE_BYTES).unwrap(), 7);
+    let model = check_against_model(&LevelDb::open(dir.path(), CACHE_BYTES).unwrap(), 7);
     let before = files(dir.path());
-    assert_eq!(all(&LevelDb::open_to_read(dir.path(), CACHE_BYTES).unwrap()), model);
+    assert_eq!(all(&LevelDb::open_read_only(dir.path(), CACHE_BYTES).unwrap()), model);
     assert_eq!(files(dir.path()), before);
     let nothing = tempfile::tempdir().unwrap();
-    assert!(LevelDb::open_to_read(nothing.path(), CACHE_BYTES).is_err());
+    assert!(LevelDb::open_read_only(nothing.path(), CACHE_BYTES).is_err());
 }
 
 fn files(dir: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
@@ -114,12 +114,12 @@ fn batch(n: u32) -> Batch {
 }
 
 #[test]
-fn a_log_that_ends_anywhere_leaves_whole_batches_and_none_behind_a_gap() {
+fn torn_wal_leaves_a_prefix_of_complete_batches() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksDb::open(dir.path(), CACHE_BYTES).unwrap();
     (0..20).for_each(|n| engine.write(batch(n), true).unwrap());
-    let left = copy(dir.path());
-    let log = std::fs::read_dir(left.path()).unwrap().map(|file| file.unwrap().path());
+    let crashed = copy(dir.path());
+    let log = std::fs::read_dir(crashed.path()).unwrap().map(|file| file.unwrap().path());
     let log = log.filter(|path| path.extension().is_some_and(|e| e == "log")).max().unwrap();
     let bytes = std::fs::read(&log).unwrap();
     let mut counts = Vec::new();
@@ -130,12 +130,12 @@ fn a_log_that_ends_anywhere_leaves_whole_batches_and_none_behind_a_gap() {
                 Some(byte) if damage => *byte ^= 1,
                 _ => bytes.truncate(cut),
             }
-            let left = copy(left.path());
-            std::fs::write(left.path().join(log.file_name().unwrap()), bytes).unwrap();
-            let rows = all(&RocksDb::open(left.path(), CACHE_BYTES).unwrap());
+            let crashed = copy(crashed.path());
+            std::fs::write(crashed.path().join(log.file_name().unwrap()), bytes).unwrap();
+            let rows = all(&RocksDb::open(crashed.path(), CACHE_BYTES).unwrap());
             assert_eq!(rows.len() % 10, 0, "cut at {cut}");
-            let wanted = (0..rows.len() as u32 / 10).flat_map(|n| batch(n).0);
-            assert!(rows.into_iter().eq(wanted.map(|(key, value)| (key, value.unwrap()))), "cut at {cut}");
+            let expected = (0..rows.len() as u32 / 10).flat_map(|n| batch(n).0);
+            assert!(rows.into_iter().eq(expected.map(|(key, value)| (key, value.unwrap()))), "cut at {cut}");
             counts.push(cut);
         }
     }
@@ -143,7 +143,7 @@ fn a_log_that_ends_anywhere_leaves_whole_batches_and_none_behind_a_gap() {
 }
 
 #[test]
-fn without_its_log_leveldb_has_all_that_was_synced_and_no_gap() {
+fn leveldb_keeps_a_synced_prefix_without_its_wal() {
     let dir = tempfile::tempdir().unwrap();
     let engine = LevelDb::open(dir.path(), CACHE_BYTES).unwrap();
     // Write more than a memtable between syncs, so that some unsynced batches are flushed too.
@@ -156,36 +156,37 @@ fn without_its_log_leveldb_has_all_that_was_synced_and_no_gap() {
             continue;
         }
         // Simulate a crash that loses the log.
-        let left = copy(dir.path());
-        for path in files(left.path()).into_keys().filter(|path| path.extension().is_some_and(|e| e == "log"))
+        let crashed = copy(dir.path());
+        for path in
+            files(crashed.path()).into_keys().filter(|path| path.extension().is_some_and(|e| e == "log"))
         {
             std::fs::write(path, [0; 70_000]).unwrap();
         }
-        let rows = all(&LevelDb::open(left.path(), CACHE_BYTES).unwrap());
-        let there = rows.len() as u32 / 10;
-        assert!(there <= n + 1 && (!synced || there == n + 1), "{there} of {n}");
+        let rows = all(&LevelDb::open(crashed.path(), CACHE_BYTES).unwrap());
+        let surviving = rows.len() as u32 / 10;
+        assert!(surviving <= n + 1 && (!synced || surviving == n + 1), "{surviving} of {n}");
         assert!(
-            rows.into_iter().eq((0..there).flat_map(|n| batch(n).0).map(|(k, v)| (k, v.unwrap()))),
+            rows.into_iter().eq((0..surviving).flat_map(|n| batch(n).0).map(|(k, v)| (k, v.unwrap()))),
             "{n}"
         );
-        seen += u32::from(there < n + 1);
+        seen += u32::from(surviving < n + 1);
     }
-    assert!(seen > 0, "nothing was ever lost");
+    assert!(seen > 0, "no crash lost an unsynced batch");
 }
 
 #[test]
-fn what_is_synced_while_others_write_is_in_a_table_of_leveldb() {
+fn leveldb_sync_is_durable_under_concurrent_writes() {
     let dir = tempfile::tempdir().unwrap();
     let engine = LevelDb::open(dir.path(), CACHE_BYTES).unwrap();
     for round in 0..30 {
-        let (begun, is_synced) = (AtomicU32::new(0), AtomicBool::new(false));
+        let (started, is_synced) = (AtomicU32::new(0), AtomicBool::new(false));
         let write = |other: u8| {
             // Too few writes to fill a memtable.
             for n in 0..2_000u16 {
                 let mut one = Batch::default();
                 one.put([&[0xff, other][..], &n.to_be_bytes()].concat(), "");
                 engine.write(one, false).unwrap();
-                begun.fetch_add(u32::from(n == 0), Ordering::Relaxed);
+                started.fetch_add(u32::from(n == 0), Ordering::Relaxed);
                 if is_synced.load(Ordering::Relaxed) {
                     return;
                 }
@@ -195,7 +196,7 @@ fn what_is_synced_while_others_write_is_in_a_table_of_leveldb() {
             for other in 0..3 {
                 threads.spawn(move || write(other));
             }
-            while begun.load(Ordering::Relaxed) < 3 {
+            while started.load(Ordering::Relaxed) < 3 {
                 std::thread::yield_now();
             }
             engine.write(batch(round), true).unwrap();
@@ -208,13 +209,13 @@ fn what_is_synced_while_others_write_is_in_a_table_of_leveldb() {
 }
 
 #[test]
-fn damage_is_an_error_and_never_a_missing_row() {
+fn corruption_is_never_reported_as_absence() {
     for engine in ON_DISK {
-        finds_damage(&engine);
+        assert_detects_corruption(&engine);
     }
 }
 
-fn finds_damage(OnDisk { open, tables }: &OnDisk) {
+fn assert_detects_corruption(OnDisk { open, tables }: &OnDisk) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path()).unwrap();
     // Write more than a memtable, so that table files exist.
@@ -224,12 +225,12 @@ fn finds_damage(OnDisk { open, tables }: &OnDisk) {
     let table = all_tables().max_by_key(|path| std::fs::metadata(path).unwrap().len()).unwrap();
     let (len, mut damaged) = (std::fs::metadata(&table).unwrap().len() as usize, 0);
     for at in (0..len).step_by(len / 20) {
-        let left = copy(dir.path());
-        let path = left.path().join(table.file_name().unwrap());
+        let crashed = copy(dir.path());
+        let path = crashed.path().join(table.file_name().unwrap());
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[at] ^= 0x10;
         std::fs::write(path, bytes).unwrap();
-        let Ok(engine) = open(left.path()) else {
+        let Ok(engine) = open(crashed.path()) else {
             damaged += 1;
             continue;
         };
@@ -251,8 +252,8 @@ fn finds_damage(OnDisk { open, tables }: &OnDisk) {
         }
     }
     assert!(damaged > 10, "{tables}: {damaged}");
-    let left = copy(dir.path());
-    std::fs::remove_file(left.path().join(table.file_name().unwrap())).unwrap();
-    let missing = open(left.path()).and_then(|engine| engine.scan(&[], &[0xff; 8], usize::MAX));
+    let crashed = copy(dir.path());
+    std::fs::remove_file(crashed.path().join(table.file_name().unwrap())).unwrap();
+    let missing = open(crashed.path()).and_then(|engine| engine.scan(&[], &[0xff; 8], usize::MAX));
     assert!(matches!(missing, Err(KvError::Damaged(_) | KvError::Io(_))), "{tables}");
 }

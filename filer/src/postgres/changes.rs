@@ -7,10 +7,10 @@ use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::{Counters, LogTimeRow, Row, SessionRow};
 
 use super::counters;
-use super::rows::Known;
+use super::locks::LockMode;
+use super::rows::ReadCache;
 use super::statements::Statement;
 use super::tables::{Table, table_of};
-use super::turn::Turn;
 use super::value::Value;
 
 /// Rows to write. `None` deletes the key.
@@ -20,14 +20,14 @@ pub(super) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 #[derive(Debug)]
 pub(super) struct Write {
     pub sql: String,
-    pub lists: Vec<Vec<Value>>,
+    pub arrays: Vec<Vec<Value>>,
 }
 
 /// Rows for one statement, stored by column.
 #[derive(Default)]
-struct Lists(Vec<Vec<Value>>);
+struct ColumnArrays(Vec<Vec<Value>>);
 
-impl Lists {
+impl ColumnArrays {
     fn push(&mut self, row: Vec<Value>) {
         self.0.resize_with(row.len(), Vec::new);
         for (list, value) in self.0.iter_mut().zip(row) {
@@ -37,78 +37,84 @@ impl Lists {
 }
 
 /// Returns the log time after the changes.
-pub(super) fn log_ms(changes: &Changes, known: &Known) -> Result<u64, RowsError> {
+pub(super) fn log_ms(changes: &Changes, cache: &ReadCache) -> Result<u64, RowsError> {
     let key = keys::log_time();
-    let row = changes.get(&key).or_else(|| known.get(&key)).and_then(Option::as_ref);
+    let row = changes.get(&key).or_else(|| cache.get(&key)).and_then(Option::as_ref);
     Ok(row.map(|row| LogTimeRow::decode(row)).transpose()?.map_or(0, |row| row.ms))
 }
 
 /// Removes the deletions of old stored replies from `changes` and returns a separate statement for them. See
 /// [`super::transaction`].
-pub(super) fn take_old_answers(changes: &mut Changes) -> Option<Write> {
-    let (table, mut old) = (table_of(Family::Answer as u8), Lists::default());
+pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Write> {
+    let (table, mut expired) = (table_of(Family::Answer as u8), ColumnArrays::default());
     changes.retain(|key, value| {
         let is_old = value.is_none() && key.first() == Some(&(Family::Answer as u8));
         if is_old {
-            old.push(table.place(key).0);
+            expired.push(table.split_key(key).0);
         }
         !is_old
     });
-    (!old.0.is_empty()).then(|| Write { sql: table.remove(), lists: old.0 })
+    (!expired.0.is_empty()).then(|| Write { sql: table.delete_sql(), arrays: expired.0 })
 }
 
-/// Returns the statements that write `changes`. All transactions write tables in the same order. `known`
+/// Returns the statements that write `changes`. All transactions write tables in the same order. `cache`
 /// holds the rows that were read.
 pub(super) fn writes(
     changes: &Changes,
-    known: &Known,
-    (turn, log_ms): (Turn, u64),
+    cache: &ReadCache,
+    (lock_mode, log_ms): (LockMode, u64),
 ) -> Result<Vec<Write>, RowsError> {
-    let mut set: BTreeMap<(&str, bool), (&Table, Lists)> = BTreeMap::new();
-    let mut gone: BTreeMap<&str, (&Table, Lists)> = BTreeMap::new();
+    let mut upserts: BTreeMap<(&str, bool), (&Table, ColumnArrays)> = BTreeMap::new();
+    let mut deletes: BTreeMap<&str, (&Table, ColumnArrays)> = BTreeMap::new();
     for (key, value) in changes {
         let Some(family) = key.first() else { continue };
-        let (table, is) = (table_of(*family), |wanted: Family| *family == wanted as u8);
+        let (table, is) = (table_of(*family), |expected: Family| *family == expected as u8);
         if is(Family::Counters) {
             continue;
         }
-        let (mut row, _) = table.place(key);
+        let (mut row, _) = table.split_key(key);
         let Some(value) = value else {
-            gone.entry(table.name).or_insert_with(|| (table, Lists::default())).1.push(row);
+            deletes.entry(table.name).or_insert_with(|| (table, ColumnArrays::default())).1.push(row);
             continue;
         };
-        if is(Family::Session) && !is_news(key, value, known)? {
+        if is(Family::Session) && !needs_write(key, value, cache)? {
             continue;
         }
         row.push(Value::Bytes(value.clone()));
-        row.extend((table.tell)(value, log_ms)?);
+        row.extend((table.derive)(value, log_ms)?);
         // A concurrent transaction assumed that these rows are new without looking them up, so a duplicate
         // must fail the insert.
-        let is_new = is(Family::Copy) && known.get(key) == Some(&None);
-        let replace = turn == Turn::Alone || !(is(Family::Answer) || is(Family::DeleteQueue) || is_new);
-        set.entry((table.name, replace)).or_insert_with(|| (table, Lists::default())).1.push(row);
+        let is_new = is(Family::Copy) && cache.get(key) == Some(&None);
+        let replace =
+            lock_mode == LockMode::Exclusive || !(is(Family::Answer) || is(Family::DeleteQueue) || is_new);
+        upserts.entry((table.name, replace)).or_insert_with(|| (table, ColumnArrays::default())).1.push(row);
     }
-    let gone = gone.into_values().map(|(table, lists)| Write { sql: table.remove(), lists: lists.0 });
-    let set = set
+    let deletes =
+        deletes.into_values().map(|(table, arrays)| Write { sql: table.delete_sql(), arrays: arrays.0 });
+    let upserts = upserts
         .into_iter()
-        .map(|((_, replace), (table, lists))| Write { sql: table.write(replace), lists: lists.0 });
-    Ok(gone.chain(set).collect())
+        .map(|((_, replace), (table, arrays))| Write { sql: table.insert_sql(replace), arrays: arrays.0 });
+    Ok(deletes.chain(upserts).collect())
 }
 
 /// Returns true if the session row has a change that cannot be derived from the session's stored replies.
-fn is_news(key: &Key, value: &[u8], known: &Known) -> Result<bool, RowsError> {
-    let before = known.get(key).and_then(Option::as_ref).map(|row| SessionRow::decode(row)).transpose()?;
-    let now = SessionRow::decode(value)?;
-    Ok(before.is_none_or(|before| before.expires_ms != now.expires_ms))
+fn needs_write(key: &Key, value: &[u8], cache: &ReadCache) -> Result<bool, RowsError> {
+    let before = cache.get(key).and_then(Option::as_ref).map(|row| SessionRow::decode(row)).transpose()?;
+    let after = SessionRow::decode(value)?;
+    Ok(before.is_none_or(|before| before.expires_ms != after.expires_ms))
 }
 
 /// Returns the statement that adds the transaction's counter deltas.
-pub(super) fn counted(changes: &Changes, known: &Known, turn: Turn) -> Result<Option<Statement>, RowsError> {
+pub(super) fn counter_update(
+    changes: &Changes,
+    cache: &ReadCache,
+    lock_mode: LockMode,
+) -> Result<Option<Statement>, RowsError> {
     let key = keys::counters();
-    let Some(Some(now)) = changes.get(&key) else { return Ok(None) };
-    let shown = match known.get(&key) {
-        Some(Some(shown)) => Counters::decode(shown)?,
+    let Some(Some(after)) = changes.get(&key) else { return Ok(None) };
+    let before = match cache.get(&key) {
+        Some(Some(before)) => Counters::decode(before)?,
         _ => Counters::default(),
     };
-    Ok(Some(counters::add(turn.stripe(), &shown, &Counters::decode(now)?)))
+    Ok(Some(counters::add(lock_mode.stripe(), &before, &Counters::decode(after)?)))
 }

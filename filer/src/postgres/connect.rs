@@ -3,6 +3,7 @@
 //! `syntax` splits a connection string, `options` interprets it, `tls` verifies servers, and `hosts` fails over
 //! between them.
 
+mod error;
 mod hosts;
 mod options;
 mod syntax;
@@ -12,13 +13,14 @@ mod tls;
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use deadpool::managed::{self, BuildError, Metrics, RecycleError, RecycleResult};
 use deadpool_postgres::{ClientWrapper, Runtime};
 use hay_common::model::Durability;
 
+pub use self::error::AddressError;
 pub(super) use self::hosts::ConnectError;
 use self::hosts::Hosts;
 use crate::limits::{
@@ -29,32 +31,6 @@ use crate::limits::{
 pub(super) type Pool = managed::Pool<Manager>;
 pub(super) type Object = managed::Object<Manager>;
 pub(super) type PoolError = managed::PoolError<ConnectError>;
-
-/// An invalid database configuration. No message quotes an option's value, which may be part of a password.
-#[derive(Debug, thiserror::Error)]
-pub enum AddressError {
-    /// The connection string is malformed.
-    #[error(
-        "the address of the database is not understood: write postgres://USER:PASSWORD@HOST/DATABASE, or host=… user=… \
-         password=… dbname=…, with sslmode=verify-full for TLS"
-    )]
-    Malformed,
-    /// An option is unsupported or has an invalid value.
-    #[error("the address of the database is not understood: option `{name}` {problem}")]
-    Option { name: String, problem: &'static str },
-    /// A certificate or key file is unusable.
-    #[error("cannot use {path} for TLS with the database: {why}", path = path.display())]
-    Certificates { path: PathBuf, why: String },
-    /// TLS is required, but there are no trusted root certificates.
-    #[error("this system trusts no certificates: name the database's CA with sslrootcert= or --postgres-ca")]
-    NoRoots,
-}
-
-impl AddressError {
-    fn option(name: &str, problem: &'static str) -> Self {
-        Self::Option { name: name.to_owned(), problem }
-    }
-}
 
 /// Connection settings for the database. They may contain a password, so `Debug` prints none of them.
 #[derive(Clone)]
@@ -74,14 +50,14 @@ impl Address {
     }
 
     /// Returns true if traffic would leave this machine without TLS.
-    pub fn is_readable(&self) -> bool {
+    pub fn is_unencrypted_remote(&self) -> bool {
         let settings = &self.0.settings;
         settings.tls.is_none() && !settings.hosts.iter().all(options::Host::is_local)
     }
 
     /// Opens a connection outside the pool, with no statement timeout. It closes on drop.
     pub(super) async fn connect(&self) -> Result<ClientWrapper, ConnectError> {
-        self.0.connect(&format!("{PLANS}; {JOINS}; {}", alive())).await
+        self.0.connect(&format!("{PLANNER_SETTINGS}; {CITUS_SETTINGS}; {}", keepalive_settings())).await
     }
 
     /// Creates the connection pool.
@@ -109,43 +85,43 @@ impl managed::Manager for Manager {
         self.hosts.connect(&self.settings).await
     }
 
-    async fn recycle(&self, link: &mut ClientWrapper, _: &Metrics) -> RecycleResult<ConnectError> {
-        if link.is_closed() { Err(RecycleError::message("the connection is closed")) } else { Ok(()) }
+    async fn recycle(&self, connection: &mut ClientWrapper, _: &Metrics) -> RecycleResult<ConnectError> {
+        if connection.is_closed() { Err(RecycleError::message("the connection is closed")) } else { Ok(()) }
     }
 }
 
 /// Runs `work` on a pooled connection. A panic closes the connection, because its next user would otherwise
 /// run inside the open transaction.
-pub(super) fn worked_on<T>(link: Object, work: impl FnOnce(&ClientWrapper) -> T) -> (Object, T) {
-    match catch_unwind(AssertUnwindSafe(|| work(&link))) {
-        Ok(done) => (link, done),
+pub(super) fn with_connection<T>(connection: Object, work: impl FnOnce(&ClientWrapper) -> T) -> (Object, T) {
+    match catch_unwind(AssertUnwindSafe(|| work(&connection))) {
+        Ok(result) => (connection, result),
         Err(panic) => {
-            drop(Object::take(link));
+            drop(Object::take(connection));
             resume_unwind(panic)
         }
     }
 }
 
-/// A pooled connection for callers that may fail or be cancelled midway. Only [`Lent::give_back`] returns it
+/// A pooled connection for callers that may fail or be cancelled midway. Only [`PooledConnection::release`] returns it
 /// to the pool. Dropping it closes the connection, which may still be running a statement or be inside a
 /// transaction.
 #[derive(Default)]
-pub(super) struct Lent(Option<Object>);
+pub(super) struct PooledConnection(Option<Object>);
 
-impl Lent {
+impl PooledConnection {
     /// Takes a connection from the pool.
-    pub async fn take_from(&mut self, pool: &Pool) -> Result<&ClientWrapper, PoolError> {
-        let link: &ClientWrapper = self.0.insert(pool.get().await?);
-        Ok(link)
+    pub async fn acquire(&mut self, pool: &Pool) -> Result<&ClientWrapper, PoolError> {
+        let connection: &ClientWrapper = self.0.insert(pool.get().await?);
+        Ok(connection)
     }
 
     /// Returns the connection to the pool. Call this only after all statements have completed.
-    pub fn give_back(mut self) {
+    pub fn release(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledConnection {
     fn drop(&mut self) {
         drop(self.0.take().map(Object::take));
     }
@@ -154,16 +130,16 @@ impl Drop for Lent {
 /// Planner settings. Every statement finds its rows by key. A plan made while a table was empty must not scan
 /// the whole table later, which would conflict with every writer. JIT and parallel query are off because the
 /// huge costs of disabled plan types would trigger them.
-const PLANS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_hashjoin = off; \
+const PLANNER_SETTINGS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_hashjoin = off; \
                      SET enable_mergejoin = off; SET jit = off; SET max_parallel_workers_per_gather = 0";
 
 /// Citus needs this setting to join tables with different distribution columns. Other servers ignore it.
-const JOINS: &str = "SET citus.enable_repartition_joins = on";
+const CITUS_SETTINGS: &str = "SET citus.enable_repartition_joins = on";
 
 /// Server-side TCP settings that detect a dead filer and so release its locks. The default takes two hours,
 /// during which all writes would block. `tcp_user_timeout` covers an unacknowledged reply, during which no
 /// keepalives are sent. Unix sockets ignore these settings.
-fn alive() -> String {
+fn keepalive_settings() -> String {
     format!(
         "SET tcp_keepalives_idle = {}; SET tcp_keepalives_interval = {}; SET tcp_keepalives_count = {}; SET tcp_user_timeout = {}",
         POSTGRES_KEEPALIVE_IDLE.as_secs(),
@@ -179,9 +155,9 @@ fn settings(durability: Durability) -> String {
         Durability::Sync => "on",
         Durability::Async => "off",
     };
-    let (alive, ms) = (alive(), POSTGRES_STATEMENT_TIMEOUT.as_millis());
+    let (keepalive_settings, ms) = (keepalive_settings(), POSTGRES_STATEMENT_TIMEOUT.as_millis());
     format!(
-        "{PLANS}; {alive}; SET synchronous_commit = {commit}; SET statement_timeout = {ms}; \
+        "{PLANNER_SETTINGS}; {keepalive_settings}; SET synchronous_commit = {commit}; SET statement_timeout = {ms}; \
          SET idle_in_transaction_session_timeout = {ms}"
     )
 }

@@ -8,7 +8,7 @@ use hay_namespace::rows::RowsError;
 use hay_namespace::schema::values::Counters;
 use tokio_postgres::Row as SqlRow;
 
-use super::statements::{Statement, engine};
+use super::statements::{Statement, engine_error};
 use super::value::Value;
 
 const NAMES: [&str; 9] = [
@@ -24,7 +24,7 @@ const NAMES: [&str; 9] = [
 ];
 
 /// The placeholder value. It is large enough that no transaction can decrement it to zero.
-const AFLOAT: u64 = 1 << 40;
+const PLACEHOLDER: u64 = 1 << 40;
 
 fn numbers(counters: &Counters) -> [u64; 9] {
     let Counters {
@@ -77,8 +77,8 @@ fn counters(numbers: [u64; 9]) -> Counters {
 }
 
 /// Returns the placeholder counters that a concurrent command sees.
-pub(super) fn afloat() -> Counters {
-    counters([AFLOAT; 9])
+pub(super) fn placeholders() -> Counters {
+    counters([PLACEHOLDER; 9])
 }
 
 /// Returns the query that sums all stripes.
@@ -90,8 +90,8 @@ pub(super) fn sum() -> String {
 /// Decodes the result of [`sum`]. Returns `None` if the table is empty.
 pub(super) fn read_sum(row: &SqlRow) -> Result<Option<Counters>, RowsError> {
     let mut sums = [0; 9];
-    for (at, sum) in sums.iter_mut().enumerate() {
-        match row.try_get::<_, Option<i64>>(at).map_err(engine)? {
+    for (index, sum) in sums.iter_mut().enumerate() {
+        match row.try_get::<_, Option<i64>>(index).map_err(engine_error)? {
             Some(number) => *sum = u64::try_from(number).unwrap_or(0),
             None => return Ok(None),
         }
@@ -99,16 +99,18 @@ pub(super) fn read_sum(row: &SqlRow) -> Result<Option<Counters>, RowsError> {
     Ok(Some(counters(sums)))
 }
 
-/// Returns the statement that adds the difference between `now` and `shown` to one stripe.
-pub(super) fn add(stripe: i64, shown: &Counters, now: &Counters) -> Statement {
-    let difference =
-        numbers(now).into_iter().zip(numbers(shown)).map(|(now, shown)| now.wrapping_sub(shown) as i64);
+/// Returns the statement that adds the difference between `after` and `before` to one stripe.
+pub(super) fn add(stripe: i64, before: &Counters, after: &Counters) -> Statement {
+    let difference = numbers(after)
+        .into_iter()
+        .zip(numbers(before))
+        .map(|(after, before)| after.wrapping_sub(before) as i64);
     let values = std::iter::once(stripe).chain(difference).map(Value::Number).collect();
-    let places = (1..=1 + NAMES.len()).map(|n| format!("${n}")).collect::<Vec<_>>().join(", ");
+    let parameters = (1..=1 + NAMES.len()).map(|n| format!("${n}")).collect::<Vec<_>>().join(", ");
     let sums = NAMES.map(|name| format!("{name} = counters.{name} + excluded.{name}")).join(", ");
     let names = NAMES.join(", ");
     let sql = format!(
-        "INSERT INTO counters (stripe, {names}) VALUES ({places}) ON CONFLICT (stripe) DO UPDATE SET {sums}"
+        "INSERT INTO counters (stripe, {names}) VALUES ({parameters}) ON CONFLICT (stripe) DO UPDATE SET {sums}"
     );
     Statement { sql, values }
 }

@@ -8,23 +8,23 @@ use hay_namespace::command::Reply;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::lease::Fence;
-use super::transaction::Asked;
-use super::turn::{LANES, Turn};
+use super::fence::Fence;
+use super::locks::{LANES, LockMode};
+use super::transaction::TenantProposal;
 use crate::limits::POSTGRES_COMMANDS_MAX;
 
 /// A queued command and the channel for its reply.
-pub(super) struct Waiting {
-    pub asked: Asked,
+pub(super) struct QueuedCommand {
+    pub command: TenantProposal,
     pub fence: Option<Fence>,
     pub reply: oneshot::Sender<Result<Reply, Failure>>,
 }
 
 #[derive(Default)]
 struct Lane {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedCommand>,
     /// True while a worker is running. It checks the queue again before it stops.
-    at_work: bool,
+    has_worker: bool,
 }
 
 /// One queue per lane, plus one for exclusive commands.
@@ -37,10 +37,10 @@ impl Default for Lanes {
 }
 
 impl Lanes {
-    fn of(&self, turn: Turn) -> Option<&Mutex<Lane>> {
-        self.0.get(match turn {
-            Turn::Lane(lane) => usize::from(lane),
-            Turn::Alone => usize::from(LANES),
+    fn lane_for(&self, lock_mode: LockMode) -> Option<&Mutex<Lane>> {
+        self.0.get(match lock_mode {
+            LockMode::Lane(lane) => usize::from(lane),
+            LockMode::Exclusive => usize::from(LANES),
         })
     }
 
@@ -48,27 +48,31 @@ impl Lanes {
     ///
     /// # Errors
     /// Returns `overloaded` if the queue is full.
-    pub fn push(&self, turn: Turn, waiting: Waiting) -> Result<bool, Failure> {
-        let full =
-            || Failure::new(ErrorCode::Overloaded, "too many commands wait for the metadata's database");
-        let mut lane = self.of(turn).ok_or_else(full)?.lock();
+    pub fn push(&self, lock_mode: LockMode, waiting: QueuedCommand) -> Result<bool, Failure> {
+        let full = || {
+            Failure::new(
+                ErrorCode::Overloaded,
+                "too many commands are queued for the metadata database; try again later",
+            )
+        };
+        let mut lane = self.lane_for(lock_mode).ok_or_else(full)?.lock();
         if lane.waiting.len() >= PROPOSALS_WAITING_MAX / usize::from(LANES) {
             return Err(full());
         }
         lane.waiting.push_back(waiting);
-        Ok(!std::mem::replace(&mut lane.at_work, true))
+        Ok(!std::mem::replace(&mut lane.has_worker, true))
     }
 
     /// Dequeues the commands for the next transaction. An empty result means that the lane's worker must
     /// stop.
-    pub fn next(&self, turn: Turn) -> Vec<Waiting> {
-        let Some(mut lane) = self.of(turn).map(Mutex::lock) else { return Vec::new() };
-        let most = if turn == Turn::Alone { 1 } else { POSTGRES_COMMANDS_MAX };
+    pub fn next(&self, lock_mode: LockMode) -> Vec<QueuedCommand> {
+        let Some(mut lane) = self.lane_for(lock_mode).map(Mutex::lock) else { return Vec::new() };
+        let count = if lock_mode == LockMode::Exclusive { 1 } else { POSTGRES_COMMANDS_MAX };
         // A background command is fenced by the lease and gets its own transaction, because a lost lease
         // fails the whole transaction.
         let until_fenced = lane.waiting.iter().position(|waiting| waiting.fence.is_some());
-        let most = most.min(until_fenced.unwrap_or(usize::MAX).max(1)).min(lane.waiting.len());
-        lane.at_work = most > 0;
-        lane.waiting.drain(..most).collect()
+        let count = count.min(until_fenced.unwrap_or(usize::MAX).max(1)).min(lane.waiting.len());
+        lane.has_worker = count > 0;
+        lane.waiting.drain(..count).collect()
     }
 }

@@ -4,11 +4,12 @@ use hay_common::ids::ClusterId;
 use tokio_postgres::Client;
 use uuid::Uuid;
 
-use super::{Address, OpenError};
+use super::connect::Address;
+use super::error::OpenError;
 
-/// Advisory lock held during migration, so that filers that start together take turns. See [`super::turn`]
+/// Advisory lock held during migration, so that filers that start together take turns. See [`super::locks`]
 /// for the other locks.
-const CHANGING: i64 = 0x6861_795f_7461_626c;
+const MIGRATION_LOCK: i64 = 0x6861_795f_7461_626c;
 
 /// One schema version.
 struct Migration {
@@ -33,12 +34,12 @@ const PARTITIONS: u32 = 16;
 
 /// Turns off YugabyteDB's default hash sharding, with which every range scan would read the whole table.
 /// Other databases lack the setting, so the statement has no effect there.
-const IN_ORDER: &str =
+const RANGE_SHARDING: &str =
     "SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'yb_use_hash_splitting_by_default'";
 
 /// Rewrites that make DDL idempotent. YugabyteDB creates each table in its own transaction, so an interrupted
 /// migration can leave objects that must not block the retry.
-const REPEATABLE: [(&str, &str); 3] = [
+const IDEMPOTENT_DDL: [(&str, &str); 3] = [
     ("CREATE TABLE ", "CREATE TABLE IF NOT EXISTS "),
     ("CREATE VIEW ", "CREATE OR REPLACE VIEW "),
     ("ADD COLUMN ", "ADD COLUMN IF NOT EXISTS "),
@@ -59,21 +60,21 @@ impl Address {
     /// # Errors
     /// Fails if the database is unreachable.
     pub async fn holds_metadata(&self) -> Result<bool, OpenError> {
-        let link = self.connect().await?;
-        if link.query_opt("SELECT 1 WHERE to_regclass('tenants') IS NOT NULL", &[]).await?.is_none() {
+        let connection = self.connect().await?;
+        if connection.query_opt("SELECT 1 WHERE to_regclass('tenants') IS NOT NULL", &[]).await?.is_none() {
             return Ok(false);
         }
-        Ok(link.query_opt("SELECT 1 FROM tenants LIMIT 1", &[]).await?.is_some())
+        Ok(connection.query_opt("SELECT 1 FROM tenants LIMIT 1", &[]).await?.is_some())
     }
 }
 
 /// Where the active metadata is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ActiveLocation {
     /// In this database.
-    Here,
+    Database,
     /// In a filer's directory. Contains the move id, which moves by older releases lack.
-    Left(Option<Uuid>),
+    Directory(Option<Uuid>),
 }
 
 /// Migrates the schema and claims the database for `cluster`.
@@ -86,9 +87,9 @@ pub(super) async fn migrate(
     cluster: ClusterId,
     is_distributed: bool,
 ) -> Result<(), OpenError> {
-    match find(client, cluster, is_distributed).await? {
-        Place::Here => Ok(()),
-        Place::Left(_) => Err(OpenError::Left),
+    match migrate_and_claim(client, cluster, is_distributed).await? {
+        ActiveLocation::Database => Ok(()),
+        ActiveLocation::Directory(_) => Err(OpenError::Inactive),
     }
 }
 
@@ -96,37 +97,37 @@ pub(super) async fn migrate(
 ///
 /// # Errors
 /// Fails if the schema is from a newer release or the database belongs to another cluster.
-pub(super) async fn find(
+pub(super) async fn migrate_and_claim(
     client: &Client,
     cluster: ClusterId,
     is_distributed: bool,
-) -> Result<Place, OpenError> {
-    client.execute("SELECT pg_advisory_lock($1)", &[&CHANGING]).await?;
-    let done = match bring_up(client, is_distributed).await {
+) -> Result<ActiveLocation, OpenError> {
+    client.execute("SELECT pg_advisory_lock($1)", &[&MIGRATION_LOCK]).await?;
+    let result = match apply_migrations(client, is_distributed).await {
         Ok(()) => claim(client, cluster).await,
         Err(error) => Err(error),
     };
-    client.execute("SELECT pg_advisory_unlock($1)", &[&CHANGING]).await?;
-    done
+    client.execute("SELECT pg_advisory_unlock($1)", &[&MIGRATION_LOCK]).await?;
+    result
 }
 
-async fn claim(client: &Client, wanted: ClusterId) -> Result<Place, OpenError> {
-    let whose = "SELECT cluster_id, left_at IS NOT NULL, move_id FROM cluster";
-    let Some(row) = client.query_opt(whose, &[]).await? else {
-        client.execute("INSERT INTO cluster (cluster_id) VALUES ($1)", &[&wanted.0]).await?;
-        return Ok(Place::Here);
+async fn claim(client: &Client, expected: ClusterId) -> Result<ActiveLocation, OpenError> {
+    let select_owner = "SELECT cluster_id, left_at IS NOT NULL, move_id FROM cluster";
+    let Some(row) = client.query_opt(select_owner, &[]).await? else {
+        client.execute("INSERT INTO cluster (cluster_id) VALUES ($1)", &[&expected.0]).await?;
+        return Ok(ActiveLocation::Database);
     };
     let found = ClusterId(row.try_get(0)?);
     match row.try_get(1)? {
-        _ if found != wanted => Err(OpenError::Foreign { found, wanted }),
-        true => Ok(Place::Left(row.try_get(2)?)),
-        false => Ok(Place::Here),
+        _ if found != expected => Err(OpenError::Foreign { found, expected }),
+        true => Ok(ActiveLocation::Directory(row.try_get(2)?)),
+        false => Ok(ActiveLocation::Database),
     }
 }
 
-async fn bring_up(client: &Client, is_distributed: bool) -> Result<(), OpenError> {
+async fn apply_migrations(client: &Client, is_distributed: bool) -> Result<(), OpenError> {
     let versions = "CREATE TABLE IF NOT EXISTS haystore_versions (version integer PRIMARY KEY, made_at timestamptz NOT NULL)";
-    let is_piecemeal = client.execute(IN_ORDER, &[]).await? > 0;
+    let has_nonatomic_ddl = client.execute(RANGE_SHARDING, &[]).await? > 0;
     client.batch_execute(versions).await?;
     let found = client.query_one("SELECT coalesce(max(version), 0) FROM haystore_versions", &[]).await?;
     let found: i32 = found.try_get(0)?;
@@ -135,21 +136,21 @@ async fn bring_up(client: &Client, is_distributed: bool) -> Result<(), OpenError
         return Err(OpenError::Newer { found, known });
     }
     for (version, migration) in (1..).zip(MIGRATIONS).skip(found.unsigned_abs() as usize) {
-        let sql = migration.text(is_distributed, is_piecemeal);
-        let noted = format!("INSERT INTO haystore_versions VALUES ({version}, now())");
-        if let Err(error) = client.batch_execute(&format!("BEGIN; {sql}; {noted}; COMMIT")).await {
+        let sql = migration.text(is_distributed, has_nonatomic_ddl);
+        let record_version = format!("INSERT INTO haystore_versions VALUES ({version}, now())");
+        if let Err(error) = client.batch_execute(&format!("BEGIN; {sql}; {record_version}; COMMIT")).await {
             client.batch_execute("ROLLBACK").await?;
             return Err(error.into());
         }
-        tracing::info!(version, "the tables of the metadata were brought up to date");
+        tracing::info!(version, "database schema migrated");
     }
     Ok(())
 }
 
 impl Migration {
     /// Returns the migration's SQL. With `is_distributed`, shards take the place of partitions. With
-    /// `is_piecemeal`, the SQL tolerates a partly applied earlier attempt.
-    fn text(&self, is_distributed: bool, is_piecemeal: bool) -> String {
+    /// `has_nonatomic_ddl`, the SQL tolerates a partly applied earlier attempt.
+    fn text(&self, is_distributed: bool, has_nonatomic_ddl: bool) -> String {
         let mut sql = self.sql.to_owned();
         if is_distributed {
             sql = sql.replace(BY_TENANT, "");
@@ -161,9 +162,9 @@ impl Migration {
                 ));
             }
         }
-        match is_piecemeal {
+        match has_nonatomic_ddl {
             false => sql,
-            true => REPEATABLE.iter().fold(sql, |sql, (once, again)| sql.replace(once, again)),
+            true => IDEMPOTENT_DDL.iter().fold(sql, |sql, (once, again)| sql.replace(once, again)),
         }
     }
 }
@@ -176,15 +177,15 @@ mod tests {
     use crate::postgres::Address;
 
     #[tokio::test]
-    async fn where_each_table_is_made_by_itself_those_that_are_there_hinder_nobody() {
+    async fn idempotent_ddl_tolerates_existing_tables() {
         for is_distributed in [false, true] {
             let database = Address::parse(&Server::shared().database(), None).unwrap();
             let client = database.connect().await.unwrap();
             for migration in MIGRATIONS.iter().chain(MIGRATIONS) {
                 client.batch_execute(&migration.text(is_distributed, true)).await.unwrap();
             }
-            let made = client.query_one("SELECT count(*) FROM files, cluster", &[]).await.unwrap();
-            assert_eq!(made.get::<_, i64>(0), 0);
+            let count = client.query_one("SELECT count(*) FROM files, cluster", &[]).await.unwrap();
+            assert_eq!(count.get::<_, i64>(0), 0);
             // With transactional DDL, an existing table belongs to another application, so the migration must
             // fail.
             assert!(client.batch_execute(&MIGRATIONS[0].text(is_distributed, false)).await.is_err());

@@ -6,25 +6,27 @@
 //! share the database. A filer caches nothing that another filer could change.
 //!
 //! `tables` and `statements` map rows to tables, `rows` reads them and `changes` writes them. `transaction`
-//! applies commands between the read and the write. `turn` and `lanes` control concurrency, `lease` elects
-//! the filer that runs background jobs, and `news` polls for changes on behalf of waiting clients.
+//! applies commands between the read and the write. `locks` and `lanes` control concurrency, `lease` elects
+//! the filer that runs background jobs, and `poll` polls for changes on behalf of waiting clients.
 
-mod ahead;
 mod bulk;
 mod changes;
 mod connect;
 mod counters;
+mod error;
 mod failure;
+mod fence;
 mod lanes;
 mod lease;
+mod locks;
 mod migrations;
-mod news;
+mod poll;
+mod prefetch;
 mod rows;
-mod shared;
+mod shared_content;
 mod statements;
 mod tables;
 mod transaction;
-mod turn;
 mod value;
 
 #[cfg(test)]
@@ -37,95 +39,62 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ClusterId, TenantId};
+use hay_common::ids::{ClusterId, MemberId, TenantId};
 use hay_common::limits::PROPOSAL_TIMEOUT;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use hay_consensus::GroupMember;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::limits::{HOT_ROWS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
 
-pub(crate) use self::bulk::{Bulk, Holds};
+pub(crate) use self::bulk::{Bulk, DatabaseState};
 pub use self::connect::{Address, AddressError};
-use self::connect::{Object, Pool, worked_on};
-use self::failure::{Failed, told};
-use self::lanes::{Lanes, Waiting};
-use self::lease::Fence;
-pub(crate) use self::lease::Standing;
-use self::rows::Moment;
-pub use self::shared::{SharedContent, StepError, Steps};
+use self::connect::{Object, Pool, with_connection};
+pub use self::error::OpenError;
+use self::failure::TransactionError;
+use self::fence::Fence;
+use self::lanes::{Lanes, QueuedCommand};
+use self::rows::TransactionRows;
+pub(crate) use self::shared_content::background::SharedContentJob;
+pub use self::shared_content::{SharedContent, StepError, Steps};
 use hay_namespace::apply::Refusal;
-use hay_namespace::audit::GuestRead;
+use hay_namespace::audit::CrossTenantRead;
 use hay_namespace::command::{Action, Op, Proposal, Reply, TokenHash};
 use hay_namespace::rows::{Rows, RowsError, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{STATE_VERSION, TokenRow};
 
-use self::transaction::{AS_DURABLE, Asked, Isolation, Replies, Transaction};
-use self::turn::{Turn, UNLOCK, lock_to_look};
-use crate::awaited::Awaited;
+use self::locks::{Isolation, LockMode, UNLOCK, reader_lock};
+use self::transaction::{FORCE_DURABLE_COMMIT, Replies, TenantProposal, Transaction};
+use crate::row_watch::RowWatches;
 use crate::store::to_failure;
 
 /// Conflicts after which a transaction runs exclusively, where it cannot conflict again.
-const ALONE_AFTER: u32 = 2;
+const EXCLUSIVE_AFTER_CONFLICTS: u32 = 2;
 /// Attempts per query, each on a different connection.
-const LOOKS_MAX: u32 = 3;
+const QUERY_ATTEMPTS_MAX: u32 = 3;
 /// Backoff between transaction attempts. The retry loop limits their number itself.
-const AGAIN: RetryPolicy = RetryPolicy {
+const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
     pause_first: Duration::from_millis(2),
     pause_max: Duration::from_millis(500),
 };
 
-/// Why a metadata database cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The database is unreachable or returned an error.
-    #[error("the metadata's database can't be used: {0}")]
-    Database(String),
-    /// A newer release has migrated the schema.
-    #[error(
-        "the metadata's tables have version {found}; this program knows versions up to {known}: use the newer program"
-    )]
-    Newer {
-        /// The database's schema version.
-        found: i32,
-        /// The newest version that this release supports.
-        known: i32,
-    },
-    /// The database belongs to another cluster.
-    #[error("the database holds the metadata of cluster {found}, not of {wanted}: name another one")]
-    Foreign {
-        /// The cluster that owns the database.
-        found: ClusterId,
-        /// The expected cluster.
-        wanted: ClusterId,
-    },
-    /// The metadata was moved to a filer's directory.
-    #[error(
-        "the metadata of this database is in the files of a filer: use those. If they say that it is here, a move was cut off: run \
-         `hay filer convert` once more, as before. (Where the files are lost, `UPDATE cluster SET left_at = NULL` has the database used \
-         as it was)"
-    )]
-    Left,
-    /// The filer at this address is using the database.
-    #[error("the filer at {0} works on this database: stop all of them first")]
-    InUse(String),
-    /// The database already holds metadata.
-    #[error("the database holds metadata already: name an empty one")]
-    NotEmpty,
-    /// The database holds no metadata.
-    #[error("the database holds no metadata of a filer: name another one")]
-    Empty,
-}
-
-impl From<tokio_postgres::Error> for OpenError {
-    fn from(error: tokio_postgres::Error) -> Self {
-        Self::Database(told(&error))
-    }
+/// This filer's view of the filers that share the database.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LeaseStatus {
+    /// All recently seen filers.
+    pub filers: Vec<GroupMember>,
+    /// The lease holder, which runs the background jobs.
+    pub leader: Option<MemberId>,
+    /// The highest state-machine version that all of them support, or 0 if not yet known.
+    pub state_version: u8,
+    /// The error, if the database is unavailable.
+    pub problem: Option<String>,
 }
 
 /// The metadata in a database that several filers may share.
@@ -142,15 +111,15 @@ pub(crate) struct Postgres {
     /// from the database.
     tenants: Mutex<HashMap<TokenHash, TenantId>>,
     /// This filer's id among those that share the database.
-    me: i64,
+    filer_id: i64,
     address: String,
     term: watch::Sender<Option<u64>>,
-    standing: Mutex<Standing>,
+    lease_status: Mutex<LeaseStatus>,
     /// True if the metadata was moved to a filer's directory, so the database is stale.
-    is_left: AtomicBool,
-    /// Rows that this filer's clients are watching. See [`Postgres::look_for_news`].
-    awaited: Awaited,
-    known: AtomicU8,
+    is_inactive: AtomicBool,
+    /// Rows that this filer's clients are watching. See [`Postgres::poll_watched_rows`].
+    watches: RowWatches,
+    supported_version: AtomicU8,
 }
 
 impl Postgres {
@@ -167,10 +136,10 @@ impl Postgres {
         let is_distributed = migrations::is_distributed(&client).await?;
         migrations::migrate(&client, cluster, is_distributed).await?;
         drop(client);
-        Self::over(database, durability, address, Isolation { is_distributed }, (clock, random))
+        Self::with_pool(database, durability, address, Isolation { is_distributed }, (clock, random))
     }
 
-    fn over(
+    fn with_pool(
         database: &Address,
         durability: Durability,
         address: &str,
@@ -187,13 +156,13 @@ impl Postgres {
             lanes: Lanes::default(),
             tenants: Mutex::default(),
             // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
-            me: i64::try_from(random.u64() >> 12).unwrap_or(1),
+            filer_id: i64::try_from(random.u64() >> 12).unwrap_or(1),
             address: address.to_owned(),
             term: watch::Sender::new(None),
-            standing: Mutex::default(),
-            is_left: AtomicBool::new(false),
-            awaited: Awaited::default(),
-            known: AtomicU8::new(STATE_VERSION),
+            lease_status: Mutex::default(),
+            is_inactive: AtomicBool::new(false),
+            watches: RowWatches::default(),
+            supported_version: AtomicU8::new(STATE_VERSION),
             clock,
             random,
         }))
@@ -204,61 +173,65 @@ impl Postgres {
     /// # Errors
     /// Returns `not_leader` for a background command if this filer does not hold the lease.
     pub async fn propose(self: &Arc<Self>, proposal: Proposal) -> Result<Reply, Failure> {
-        let is_client = matches!(proposal.op.bare(), Op::Client(_) | Op::ClientIn { .. });
-        let of_any = matches!(
-            proposal.op.bare(),
+        let is_client = matches!(proposal.op.inner(), Op::Client(_) | Op::ClientIn { .. });
+        let needs_no_lease = matches!(
+            proposal.op.inner(),
             Op::OpenSessions { .. }
                 | Op::Bootstrap(_)
-                | Op::NoteDenials { .. }
+                | Op::RecordLegacyDenials { .. }
                 | Op::RecordDenials { .. }
-                | Op::NoteRead(_)
-                | Op::NoteReads { .. }
-                | Op::KeepKeys(_)
+                | Op::RecordRead(_)
+                | Op::RecordReads { .. }
+                | Op::KeyMaintenance(_)
         );
-        let fence = if is_client || of_any {
+        let fence = if is_client || needs_no_lease {
             None
         } else {
-            let text = "another filer does the background's work";
+            let text = "another filer holds the background-job lease";
             Some(self.fence().ok_or_else(|| Failure::new(ErrorCode::NotLeader, text))?)
         };
-        let tenant = match proposal.op.bare() {
+        let tenant = match proposal.op.inner() {
             Op::Client(command) => self.tenant_of(command.token).await?,
-            Op::ClientIn { tree, .. } | Op::NoteRead(GuestRead { tree, .. }) | Op::NoteReads { tree, .. } => {
-                Some(*tree)
-            }
+            Op::ClientIn { tree, .. }
+            | Op::RecordRead(CrossTenantRead { tree, .. })
+            | Op::RecordReads { tree, .. } => Some(*tree),
             // These affect only one tenant, so they run in its lane.
-            Op::Carry { tenant, .. } | Op::Fold { tenant, .. } => Some(*tenant),
+            Op::MoveEntries { tenant, .. } | Op::DedupLeaf { tenant, .. } => Some(*tenant),
             _ => None,
         };
         // Some of these commands affect several tenants, and all write the audit log, which allows one writer
         // at a time.
-        let is_everybodys = ahead::client(&proposal)
+        let needs_exclusive = prefetch::client_command(&proposal)
             .is_some_and(|c| matches!(c.action, Action::Administer(_) | Action::Sharing(_)));
-        let turn = match tenant {
-            _ if is_everybodys || self.isolation.is_distributed => Turn::Alone,
-            Some(tenant) => Turn::of(tenant),
+        let lock_mode = match tenant {
+            _ if needs_exclusive || self.isolation.is_distributed => LockMode::Exclusive,
+            Some(tenant) => LockMode::for_tenant(tenant),
             // The token is unknown, so the command will be rejected.
-            None if is_client => Turn::Lane(0),
-            None => Turn::Alone,
+            None if is_client => LockMode::Lane(0),
+            None => LockMode::Exclusive,
         };
-        let (reply, answer) = oneshot::channel();
-        if self.lanes.push(turn, Waiting { asked: Asked { proposal, tenant }, fence, reply })? {
-            tokio::spawn(self.clone().work(turn));
+        let (reply, receiver) = oneshot::channel();
+        if self
+            .lanes
+            .push(lock_mode, QueuedCommand { command: TenantProposal { proposal, tenant }, fence, reply })?
+        {
+            tokio::spawn(self.clone().run_lane(lock_mode));
         }
-        answer.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?
+        receiver.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?
     }
 
     /// Processes a lane until its queue is empty.
-    async fn work(self: Arc<Self>, turn: Turn) {
+    async fn run_lane(self: Arc<Self>, lock_mode: LockMode) {
         loop {
-            let waiting = self.lanes.next(turn);
+            let waiting = self.lanes.next(lock_mode);
             let Some(first) = waiting.first() else { return };
             let fence = first.fence;
-            let (asked, replies): (Vec<_>, Vec<_>) = waiting.into_iter().map(|w| (w.asked, w.reply)).unzip();
+            let (commands, replies): (Vec<_>, Vec<_>) =
+                waiting.into_iter().map(|w| (w.command, w.reply)).unzip();
             // Send errors are ignored: the caller has stopped waiting.
-            match self.apply(asked.into(), turn, fence).await {
-                Ok(given) => {
-                    given.into_iter().zip(replies).for_each(|(given, reply)| drop(reply.send(given)))
+            match self.apply(commands.into(), lock_mode, fence).await {
+                Ok(results) => {
+                    results.into_iter().zip(replies).for_each(|(result, reply)| drop(reply.send(result)))
                 }
                 Err(failure) => replies.into_iter().for_each(|reply| drop(reply.send(Err(failure.clone())))),
             }
@@ -269,95 +242,100 @@ impl Postgres {
     /// by sequence number, and background commands continue from the stored state.
     async fn apply(
         self: &Arc<Self>,
-        asked: Arc<[Asked]>,
-        mut turn: Turn,
+        commands: Arc<[TenantProposal]>,
+        mut lock_mode: LockMode,
         fence: Option<Fence>,
     ) -> Result<Replies, Failure> {
-        let ending = |_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
-        let _place = self.writes.acquire().await.map_err(ending)?;
-        let (began, mut conflicts, mut attempt) = (self.clock.monotonic(), 0, 0);
+        let shutting_down = |_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
+        let _permit = self.writes.acquire().await.map_err(shutting_down)?;
+        let (started, mut conflicts, mut attempt) = (self.clock.monotonic(), 0, 0);
         loop {
-            let failed = match self.clone().once(asked.clone(), turn, fence).await {
+            let failed = match self.clone().try_apply(commands.clone(), lock_mode, fence).await {
                 Ok(replies) => return Ok(replies),
                 Err(failed) => failed,
             };
             attempt += 1;
             match &failed {
-                Failed::Refused(_) => return Err(failed.into_failure()),
-                Failed::Conflict(why) => {
-                    tracing::debug!(why, conflicts, "a transaction is tried again");
+                TransactionError::Fatal(_) => return Err(failed.into_failure()),
+                TransactionError::Conflict(reason) => {
+                    tracing::debug!(reason, conflicts, "transaction conflicted; retrying");
                     metrics::counter!("hay_filer_postgres_conflicts_total").increment(1);
                     conflicts += 1;
                     if conflicts >= POSTGRES_CONFLICTS_MAX {
                         return Err(failed.into_failure());
                     }
-                    if conflicts >= ALONE_AFTER {
-                        turn = Turn::Alone;
+                    if conflicts >= EXCLUSIVE_AFTER_CONFLICTS {
+                        lock_mode = LockMode::Exclusive;
                     }
                 }
-                Failed::Known(why) => {
+                TransactionError::DuplicateKey(reason) => {
                     // An exclusive transaction assumes nothing, so a rerun would not help.
-                    if turn == Turn::Alone {
+                    if lock_mode == LockMode::Exclusive {
                         return Err(failed.into_failure());
                     }
-                    tracing::debug!(why, "a transaction is run again, alone");
-                    turn = Turn::Alone;
+                    tracing::debug!(reason, "retrying transaction exclusively");
+                    lock_mode = LockMode::Exclusive;
                     continue;
                 }
-                Failed::Gone(why) => {
-                    if self.clock.monotonic().saturating_sub(began) > PROPOSAL_TIMEOUT {
+                TransactionError::Disconnected(reason) => {
+                    if self.clock.monotonic().saturating_sub(started) > PROPOSAL_TIMEOUT {
                         let text = format!(
-                            "whether it was done is not known: the metadata's database went away: {why}"
+                            "lost the connection to the metadata database, so the command's outcome is unknown: {reason}"
                         );
                         return Err(Failure::new(ErrorCode::DeadlineExceeded, text));
                     }
                 }
             }
-            tokio::time::sleep(AGAIN.pause(attempt, self.random.as_ref()).unwrap_or(AGAIN.pause_max)).await;
+            tokio::time::sleep(RETRY.pause(attempt, self.random.as_ref()).unwrap_or(RETRY.pause_max)).await;
         }
     }
 
-    async fn once(
+    async fn try_apply(
         self: Arc<Self>,
-        asked: Arc<[Asked]>,
-        turn: Turn,
+        commands: Arc<[TenantProposal]>,
+        lock_mode: LockMode,
         fence: Option<Fence>,
-    ) -> Result<Replies, Failed> {
-        let work = tokio::task::spawn_blocking(move || {
-            let link = self.runtime.block_on(self.pool.get())?;
+    ) -> Result<Replies, TransactionError> {
+        let task = tokio::task::spawn_blocking(move || {
+            let connection = self.runtime.block_on(self.pool.get())?;
             let (runtime, isolation) = (&self.runtime, self.isolation);
-            let known = self.known();
-            let (link, done) = worked_on(link, |link| {
-                Transaction { link, runtime, isolation, turn, fence, known }.run(&asked)
+            let supported_version = self.supported_version();
+            let (connection, done) = with_connection(connection, |connection| {
+                Transaction { connection, runtime, isolation, lock_mode, fence, supported_version }
+                    .run(&commands)
             });
-            if matches!(done, Err(Failed::Gone(_))) {
+            if matches!(done, Err(TransactionError::Disconnected(_))) {
                 // The connection's state is unknown, so close it.
-                drop(Object::take(link));
+                drop(Object::take(connection));
             }
             done
         });
-        work.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a transaction ended early");
-            Err(Failed::Refused(Failure::new(
+        task.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "transaction panicked or was cancelled");
+            Err(TransactionError::Fatal(Failure::new(
                 ErrorCode::Internal,
-                "a command ended early: see the filer's log",
+                "the command was aborted; see the filer's log",
             )))
         })
     }
 
     /// Waits until everything that was visible before the call is as durable as an acknowledged write,
     /// including on standbys.
-    pub async fn settled(self: &Arc<Self>) -> Result<(), Failure> {
-        let ending = || Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
+    pub async fn wait_durable(self: &Arc<Self>) -> Result<(), Failure> {
+        let shutting_down = || Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
         let postgres = self.clone();
         // Like a command, this holds a write permit and continues if the caller is cancelled, because the
         // database keeps waiting for its standby.
-        let settling = tokio::spawn(async move {
-            let _place = postgres.writes.acquire().await.map_err(|_| ending())?;
-            let link = postgres.pool.get().await.map_err(|error| Failed::from(error).into_failure())?;
-            link.batch_execute(AS_DURABLE).await.map_err(|error| Failed::from(error).into_failure())
+        let task = tokio::spawn(async move {
+            let _permit = postgres.writes.acquire().await.map_err(|_| shutting_down())?;
+            let connection =
+                postgres.pool.get().await.map_err(|error| TransactionError::from(error).into_failure())?;
+            connection
+                .batch_execute(FORCE_DURABLE_COMMIT)
+                .await
+                .map_err(|error| TransactionError::from(error).into_failure())
         });
-        settling.await.map_err(|_| ending())?
+        task.await.map_err(|_| shutting_down())?
     }
 
     /// Runs `query` on one snapshot. After a lost connection it may run again on another snapshot.
@@ -366,76 +344,77 @@ impl Postgres {
         T: Send + 'static,
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
     {
-        if self.is_left.load(Ordering::Relaxed) {
-            return Err(bulk::left());
+        if self.is_inactive.load(Ordering::Relaxed) {
+            return Err(fence::inactive_error());
         }
-        let ending = |_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
-        let place = self.reads.clone().acquire_owned().await.map_err(ending)?;
+        let shutting_down = |_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
+        let permit = self.reads.clone().acquire_owned().await.map_err(shutting_down)?;
         let postgres = self.clone();
-        let work = tokio::task::spawn_blocking(move || {
-            let _place = place;
-            postgres.look(&query)
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            postgres.query_blocking(&query)
         });
-        work.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a metadata query ended early");
-            Err(Failure::new(ErrorCode::Internal, "a metadata query ended early: see the filer's log"))
+        task.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "metadata query panicked or was cancelled");
+            Err(Failure::new(ErrorCode::Internal, "the metadata query was aborted; see the filer's log"))
         })
     }
 
     /// Runs `query` on the current thread, which blocks.
-    fn look<T>(&self, query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>) -> Result<T, Failure> {
+    fn query_blocking<T>(&self, query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>) -> Result<T, Failure> {
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let seen = self.look_once(query);
-            match seen {
-                Ok(seen) => return seen.map_err(to_failure),
-                Err(Failed::Gone(_) | Failed::Conflict(_)) if attempt < LOOKS_MAX => {}
+            let outcome = self.try_query(query);
+            match outcome {
+                Ok(outcome) => return outcome.map_err(to_failure),
+                Err(TransactionError::Disconnected(_) | TransactionError::Conflict(_))
+                    if attempt < QUERY_ATTEMPTS_MAX => {}
                 Err(failed) => return Err(failed.into_failure()),
             }
         }
     }
 
-    fn look_once<T>(
+    fn try_query<T>(
         &self,
         query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>,
-    ) -> Result<Result<T, Refusal>, Failed> {
-        let link = self.runtime.block_on(self.pool.get())?;
+    ) -> Result<Result<T, Refusal>, TransactionError> {
+        let connection = self.runtime.block_on(self.pool.get())?;
         let (opening, end) = match self.isolation.is_distributed {
             false => ("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY".to_owned(), "COMMIT"),
-            true => (lock_to_look(), UNLOCK),
+            true => (reader_lock(), UNLOCK),
         };
-        let (link, (seen, failed)) = worked_on(link, |link| {
-            let moment = Moment::opened_by(link, &self.runtime, opening);
-            (query(&moment), moment.into_failed())
+        let (connection, (outcome, failed)) = with_connection(connection, |connection| {
+            let view = TransactionRows::begun_lazily(connection, &self.runtime, opening);
+            (query(&view), view.into_error())
         });
         // Fail even if the query continued past a failed read, as a batch with one result per item does.
         if let Some(failed) = failed {
-            drop(Object::take(link));
+            drop(Object::take(connection));
             return Err(failed);
         }
-        if let Err(Refusal::Rows(error @ RowsError::Engine(_))) = seen {
-            drop(Object::take(link));
+        if let Err(Refusal::Rows(error @ RowsError::Engine(_))) = outcome {
+            drop(Object::take(connection));
             return Err(error.into());
         }
         // End the read transaction in the background, so that the caller does not wait for it.
         self.runtime.spawn(async move {
-            if link.batch_execute(end).await.is_err() {
-                drop(Object::take(link));
+            if connection.batch_execute(end).await.is_err() {
+                drop(Object::take(connection));
             }
         });
-        Ok(seen)
+        Ok(outcome)
     }
 
     /// Returns the token's tenant, or `None` if the token is unknown.
     async fn tenant_of(self: &Arc<Self>, token: TokenHash) -> Result<Option<TenantId>, Failure> {
-        let known = self.tenants.lock().get(&token).copied();
-        if known.is_some() {
-            return Ok(known);
+        let cached = self.tenants.lock().get(&token).copied();
+        if cached.is_some() {
+            return Ok(cached);
         }
-        let look =
+        let query =
             move |rows: &dyn Rows| Ok(read::<TokenRow>(rows, &keys::token(&token))?.map(|row| row.tenant));
-        let tenant = self.query(look).await?;
+        let tenant = self.query(query).await?;
         if let Some(tenant) = tenant {
             let mut tenants = self.tenants.lock();
             if tenants.len() >= HOT_ROWS_MAX {
@@ -447,23 +426,23 @@ impl Postgres {
     }
 
     /// Returns the highest state-machine version that this filer supports.
-    fn known(&self) -> u8 {
-        self.known.load(Ordering::Relaxed)
+    fn supported_version(&self) -> u8 {
+        self.supported_version.load(Ordering::Relaxed)
     }
 
-    /// Makes this filer behave like a release that supports state-machine versions up to `known`.
-    pub fn know(&self, known: u8) {
-        self.known.store(known, Ordering::Relaxed);
+    /// Makes this filer behave like a release that supports state-machine versions up to `version`.
+    pub fn set_supported_version(&self, version: u8) {
+        self.supported_version.store(version, Ordering::Relaxed);
     }
 
     /// Returns the rows that this filer's clients are watching.
-    pub fn awaited(&self) -> &Awaited {
-        &self.awaited
+    pub fn watches(&self) -> &RowWatches {
+        &self.watches
     }
 
     /// Takes all read permits, so that queries block.
     #[cfg(test)]
-    pub async fn occupy(&self) -> tokio::sync::OwnedSemaphorePermit {
+    pub async fn block_reads(&self) -> tokio::sync::OwnedSemaphorePermit {
         self.reads.clone().acquire_many_owned(POSTGRES_READS_MAX as u32).await.unwrap()
     }
 
@@ -473,12 +452,12 @@ impl Postgres {
     }
 
     /// Returns the latest view of the filers and the lease holder.
-    pub fn standing(&self) -> Standing {
-        self.standing.lock().clone()
+    pub fn lease_status(&self) -> LeaseStatus {
+        self.lease_status.lock().clone()
     }
 
     /// Returns this filer's id.
-    pub fn member(&self) -> hay_common::ids::MemberId {
-        hay_common::ids::MemberId(self.me.unsigned_abs())
+    pub fn member(&self) -> MemberId {
+        MemberId(self.filer_id.unsigned_abs())
     }
 }

@@ -16,8 +16,8 @@ use tokio::runtime::Handle;
 use tokio_postgres::{Error, Row as SqlRow};
 
 use super::counters;
-use super::failure::Failed;
-use super::statements::{Statement, engine};
+use super::failure::TransactionError;
+use super::statements::{Statement, engine_error};
 use super::tables::{Table, pieces, table_of};
 use crate::limits::POSTGRES_PAGE_ROWS_MAX;
 
@@ -25,7 +25,7 @@ use crate::limits::POSTGRES_PAGE_ROWS_MAX;
 const FIRST_PAGE_ROWS: usize = 8;
 
 /// Rows that were read. `None` means that the key is absent.
-pub(super) type Known = HashMap<Key, Option<Vec<u8>>>;
+pub(super) type ReadCache = HashMap<Key, Option<Vec<u8>>>;
 
 /// What the rows are read for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,90 +34,98 @@ pub(super) enum Purpose {
     Query,
     /// A command that runs concurrently with others. It sees placeholders for rows that all commands would
     /// contend on.
-    Beside,
+    Concurrent,
     /// A command that runs exclusively.
-    Alone,
+    Exclusive,
 }
 
 /// Runs a statement, using the connection's cache of prepared statements.
-pub(super) async fn ask(link: &ClientWrapper, statement: &Statement) -> Result<Vec<SqlRow>, Error> {
-    let prepared = link.prepare_cached(&statement.sql).await?;
-    link.query_raw(&prepared, &statement.values).await?.try_collect().await
+pub(super) async fn run_statement(
+    connection: &ClientWrapper,
+    statement: &Statement,
+) -> Result<Vec<SqlRow>, Error> {
+    let prepared = connection.prepare_cached(&statement.sql).await?;
+    connection.query_raw(&prepared, &statement.values).await?.try_collect().await
 }
 
 /// The rows as one transaction sees them, with a cache of those already read.
-pub(super) struct Moment<'m> {
-    link: &'m ClientWrapper,
+pub(super) struct TransactionRows<'m> {
+    connection: &'m ClientWrapper,
     runtime: &'m Handle,
     purpose: Purpose,
     /// The statement that begins the transaction. It is pipelined with the first read to save a round trip.
     opening: Cell<Option<String>>,
-    known: RefCell<Known>,
-    /// Keys in `known` that are assumed absent without a lookup.
+    cache: RefCell<ReadCache>,
+    /// Keys in `cache` that are assumed absent without a lookup.
     assumed: HashSet<Key>,
     /// The assumed keys that a command has read.
-    asked: RefCell<Vec<Key>>,
+    assumed_reads: RefCell<Vec<Key>>,
     /// The error of a failed read, recorded only for queries. A write transaction fails by itself.
-    failed: Cell<Option<Failed>>,
+    failed: Cell<Option<TransactionError>>,
 }
 
-impl<'m> Moment<'m> {
-    /// Creates a view of an open transaction, with the prefetched rows in `known`.
-    pub fn begun(link: &'m ClientWrapper, runtime: &'m Handle, purpose: Purpose, known: Known) -> Self {
-        let moment = Self::opened_by(link, runtime, String::new());
-        moment.opening.take();
-        Self { purpose, known: RefCell::new(known), ..moment }
+impl<'m> TransactionRows<'m> {
+    /// Creates a view of an open transaction, with the prefetched rows in `cache`.
+    pub fn in_transaction(
+        connection: &'m ClientWrapper,
+        runtime: &'m Handle,
+        purpose: Purpose,
+        cache: ReadCache,
+    ) -> Self {
+        let view = Self::begun_lazily(connection, runtime, String::new());
+        view.opening.take();
+        Self { purpose, cache: RefCell::new(cache), ..view }
     }
 
     /// Treats `keys` as absent without looking them up. If one exists, inserting it fails.
     pub fn assume_absent(&mut self, keys: Vec<Key>) {
-        self.known.get_mut().extend(keys.iter().map(|key| (key.clone(), None)));
+        self.cache.get_mut().extend(keys.iter().map(|key| (key.clone(), None)));
         self.assumed.extend(keys);
     }
 
     /// Returns the assumed-absent keys that were read since the last call.
     pub fn take_assumed(&self) -> Vec<Key> {
-        self.asked.take()
+        self.assumed_reads.take()
     }
 
     /// Creates a view whose transaction is begun by `opening` at the first read.
-    pub fn opened_by(link: &'m ClientWrapper, runtime: &'m Handle, opening: String) -> Self {
+    pub fn begun_lazily(connection: &'m ClientWrapper, runtime: &'m Handle, opening: String) -> Self {
         Self {
-            link,
+            connection,
             runtime,
             purpose: Purpose::Query,
             opening: Cell::new(Some(opening)),
-            known: RefCell::default(),
+            cache: RefCell::default(),
             assumed: HashSet::new(),
-            asked: RefCell::default(),
+            assumed_reads: RefCell::default(),
             failed: Cell::default(),
         }
     }
 
     /// Returns the rows that were read.
-    pub fn into_known(self) -> Known {
-        self.known.into_inner()
+    pub fn into_cache(self) -> ReadCache {
+        self.cache.into_inner()
     }
 
     /// Returns the error if one of the query's reads failed.
-    pub fn into_failed(self) -> Option<Failed> {
+    pub fn into_error(self) -> Option<TransactionError> {
         self.failed.into_inner()
     }
 
-    fn wait<T>(&self, asked: impl Future<Output = Result<T, Error>>) -> Result<T, RowsError> {
+    fn wait<T>(&self, query: impl Future<Output = Result<T, Error>>) -> Result<T, RowsError> {
         let done = match self.opening.take() {
-            None => self.runtime.block_on(asked),
+            None => self.runtime.block_on(query),
             // The statements are sent in this order.
             Some(opening) => self.runtime.block_on(async {
-                let (begun, asked) = join!(self.link.batch_execute(&opening), asked);
-                begun.and(asked)
+                let (begun, result) = join!(self.connection.batch_execute(&opening), query);
+                begun.and(result)
             }),
         };
         done.map_err(|error| {
             if self.purpose == Purpose::Query {
-                self.failed.set(Some(Failed::of(&error)));
+                self.failed.set(Some(TransactionError::classify(&error)));
             }
-            engine(error)
+            engine_error(error)
         })
     }
 
@@ -127,16 +135,16 @@ impl<'m> Moment<'m> {
             return self.counters();
         }
         // If the copy is already in the delete queue, the insert fails later.
-        if is(Family::DeleteQueue) && self.purpose == Purpose::Beside {
+        if is(Family::DeleteQueue) && self.purpose == Purpose::Concurrent {
             return Ok(None);
         }
         let Some(table) = key.first().map(|family| table_of(*family)) else { return Ok(None) };
-        let statement = table.one(key, false);
-        let asked = ask(self.link, &statement);
-        let found = if is(Family::Own) && self.purpose == Purpose::Query {
-            self.with_copies(key, asked)?
+        let statement = table.select_one(key, false);
+        let query = run_statement(self.connection, &statement);
+        let found = if is(Family::ContentRef) && self.purpose == Purpose::Query {
+            self.with_copies(key, query)?
         } else {
-            self.wait(asked)?
+            self.wait(query)?
         };
         found.first().map(|row| table.read_value(row, 0)).transpose()
     }
@@ -146,30 +154,30 @@ impl<'m> Moment<'m> {
     fn with_copies(
         &self,
         own: &[u8],
-        asked: impl Future<Output = Result<Vec<SqlRow>, Error>>,
+        query: impl Future<Output = Result<Vec<SqlRow>, Error>>,
     ) -> Result<Vec<SqlRow>, RowsError> {
         let Some(hash) = own.get(1 + ID_BYTES..).and_then(ContentHash::from_slice) else {
-            return self.wait(asked);
+            return self.wait(query);
         };
         let copies = table_of(Family::Copy as u8);
         let page = copies.page(&keys::copies(&hash), Order::Forward, MERGE_COPIES_MAX);
-        let (found, beside) = self.wait(async {
-            let (found, beside) = join!(asked, ask(self.link, &page));
-            Ok((found?, beside?))
+        let (found, copy_rows) = self.wait(async {
+            let (found, copy_rows) = join!(query, run_statement(self.connection, &page));
+            Ok((found?, copy_rows?))
         })?;
-        for row in &beside {
+        for row in &copy_rows {
             let (key, value) = copies.read(row)?;
-            self.known.borrow_mut().insert(key, Some(value));
+            self.cache.borrow_mut().insert(key, Some(value));
         }
         Ok(found)
     }
 
     fn counters(&self) -> Result<Option<Vec<u8>>, RowsError> {
-        if self.purpose == Purpose::Beside {
-            return Ok(Some(counters::afloat().encode()));
+        if self.purpose == Purpose::Concurrent {
+            return Ok(Some(counters::placeholders().encode()));
         }
         let sum = Statement { sql: counters::sum(), values: Vec::new() };
-        let found = self.wait(ask(self.link, &sum))?;
+        let found = self.wait(run_statement(self.connection, &sum))?;
         let counters = found.first().map(counters::read_sum).transpose()?.flatten();
         Ok(counters.map(|counters| counters.encode()))
     }
@@ -183,25 +191,26 @@ impl<'m> Moment<'m> {
     ) -> Result<Vec<(Key, Vec<u8>)>, RowsError> {
         if table.family == Some(Family::Counters) {
             let key = keys::counters();
-            let there = if range.contains(&key) { self.get(&key)? } else { None };
-            return Ok(there.map(|value| (key, value)).into_iter().collect());
+            let value = if range.contains(&key) { self.get(&key)? } else { None };
+            return Ok(value.map(|value| (key, value)).into_iter().collect());
         }
-        let page = self.wait(ask(self.link, &table.page(range, order, rows_max)))?;
+        let page = self.wait(run_statement(self.connection, &table.page(range, order, rows_max)))?;
         page.iter().map(|row| table.read(row)).collect()
     }
 
-    /// Visits the rows of one table's part of the range `left`, shrinking `left` as it goes. Returns false if
+    /// Visits the rows of one table's part of the range `remaining`, shrinking `remaining` as it goes. Returns false if
     /// the visitor stopped the scan.
     fn walk_table(
         &self,
         (table, piece): (&Table, &Range<Key>),
-        left: &mut Range<Key>,
+        remaining: &mut Range<Key>,
         order: Order,
         visit: &mut Visit<'_>,
     ) -> Result<bool, RowsError> {
         let mut rows_max = FIRST_PAGE_ROWS;
         loop {
-            let range = piece.start.clone().max(left.start.clone())..piece.end.clone().min(left.end.clone());
+            let range = piece.start.clone().max(remaining.start.clone())
+                ..piece.end.clone().min(remaining.end.clone());
             if range.start >= range.end {
                 return Ok(true);
             }
@@ -209,7 +218,7 @@ impl<'m> Moment<'m> {
             let is_last = page.len() < rows_max;
             let mut seeks = false;
             for (key, value) in page {
-                if !left.contains(&key) {
+                if !remaining.contains(&key) {
                     // Skipped by a seek.
                     continue;
                 }
@@ -217,10 +226,10 @@ impl<'m> Moment<'m> {
                 seeks = matches!(step, Walk::Seek(_));
                 match (step, order) {
                     (Walk::Stop, _) => return Ok(false),
-                    (Walk::On, Order::Forward) => left.start = after(key),
-                    (Walk::On, Order::Reverse) => left.end = key,
-                    (Walk::Seek(to), Order::Forward) => left.start = to.max(after(key)),
-                    (Walk::Seek(to), Order::Reverse) => left.end = after(to).min(key),
+                    (Walk::Continue, Order::Forward) => remaining.start = after(key),
+                    (Walk::Continue, Order::Reverse) => remaining.end = key,
+                    (Walk::Seek(to), Order::Forward) => remaining.start = to.max(after(key)),
+                    (Walk::Seek(to), Order::Reverse) => remaining.end = after(to).min(key),
                 }
             }
             if is_last {
@@ -238,36 +247,38 @@ fn after(mut key: Key) -> Key {
     key
 }
 
-impl Rows for Moment<'_> {
+impl Rows for TransactionRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         if self.assumed.contains(key) {
-            self.asked.borrow_mut().push(key.to_vec());
+            self.assumed_reads.borrow_mut().push(key.to_vec());
         }
-        if let Some(known) = self.known.borrow().get(key) {
-            return Ok(known.clone());
+        if let Some(cached) = self.cache.borrow().get(key) {
+            return Ok(cached.clone());
         }
         let value = self.read(key)?;
-        self.known.borrow_mut().insert(key.to_vec(), value.clone());
+        self.cache.borrow_mut().insert(key.to_vec(), value.clone());
         Ok(value)
     }
 
-    fn look_ahead(&self, mut keys: Vec<Key>) -> Result<(), RowsError> {
-        keys.retain(|key| !self.known.borrow().contains_key(key));
+    fn prefetch(&self, mut keys: Vec<Key>) -> Result<(), RowsError> {
+        keys.retain(|key| !self.cache.borrow().contains_key(key));
         let table = |key: &Key| table_of(key.first().copied().unwrap_or_default());
-        for some in keys.chunks(POSTGRES_PAGE_ROWS_MAX) {
-            let statements: Vec<Statement> = some.iter().map(|key| table(key).one(key, false)).collect();
+        for batch in keys.chunks(POSTGRES_PAGE_ROWS_MAX) {
+            let statements: Vec<Statement> =
+                batch.iter().map(|key| table(key).select_one(key, false)).collect();
             let texts: BTreeSet<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
-            let answers = self.wait(async {
+            let results = self.wait(async {
                 // Prepare first. Otherwise every concurrent statement would miss the cache and prepare its
                 // own copy.
                 for text in texts {
-                    self.link.prepare_cached(text).await?;
+                    self.connection.prepare_cached(text).await?;
                 }
-                try_join_all(statements.iter().map(|statement| ask(self.link, statement))).await
+                try_join_all(statements.iter().map(|statement| run_statement(self.connection, statement)))
+                    .await
             })?;
-            for (key, found) in some.iter().zip(answers) {
+            for (key, found) in batch.iter().zip(results) {
                 let value = found.first().map(|row| table(key).read_value(row, 0)).transpose()?;
-                self.known.borrow_mut().insert(key.clone(), value);
+                self.cache.borrow_mut().insert(key.clone(), value);
             }
         }
         Ok(())
@@ -278,9 +289,9 @@ impl Rows for Moment<'_> {
         if order == Order::Reverse {
             pieces.reverse();
         }
-        let mut left = range.clone();
+        let mut remaining = range.clone();
         for (table, piece) in &pieces {
-            if !self.walk_table((table, piece), &mut left, order, visit)? {
+            if !self.walk_table((table, piece), &mut remaining, order, visit)? {
                 break;
             }
         }

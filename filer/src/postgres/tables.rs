@@ -10,7 +10,7 @@ use hay_common::ids::{CopyId, EntryId};
 use hay_common::model::{CopyState, Location};
 use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::{
-    Content, CopyRow, DecodeRowError, EntryRow, OwnRow, Row, TenantRow, UsageRow,
+    Content, ContentRefRow, CopyRow, DecodeRowError, EntryRow, Row, TenantRow, UsageRow,
 };
 
 use super::value::Value;
@@ -50,7 +50,7 @@ pub(super) struct Column {
 }
 
 /// Derives the informational columns from a row's value and the log time of the write.
-type Tell = fn(&[u8], u64) -> Result<Vec<Value>, DecodeRowError>;
+type DeriveColumns = fn(&[u8], u64) -> Result<Vec<Value>, DecodeRowError>;
 
 /// The description of a table.
 pub(super) struct Table {
@@ -58,11 +58,11 @@ pub(super) struct Table {
     /// The one row family in the table, or `None` if it holds entire keys of several families.
     pub family: Option<Family>,
     /// The first key column. Large per-tenant tables are partitioned by it.
-    pub front: Column,
-    pub rest: Option<Column>,
+    pub first_key: Column,
+    pub second_key: Option<Column>,
     /// Names and types of the informational columns, which are derived from the value.
-    pub told: &'static [(&'static str, &'static str)],
-    pub tell: Tell,
+    pub derived_columns: &'static [(&'static str, &'static str)],
+    pub derive: DeriveColumns,
 }
 
 const fn column(name: &'static str, kind: Kind) -> Column {
@@ -71,31 +71,38 @@ const fn column(name: &'static str, kind: Kind) -> Column {
 
 const TENANT: Column = column("tenant_id", Kind::Id);
 
-const fn plain(name: &'static str, family: Family, front: Column, rest: Option<Column>) -> Table {
-    Table { name, family: Some(family), front, rest, told: &[], tell: |_, _| Ok(Vec::new()) }
+const fn plain(name: &'static str, family: Family, first_key: Column, second_key: Option<Column>) -> Table {
+    Table {
+        name,
+        family: Some(family),
+        first_key,
+        second_key,
+        derived_columns: &[],
+        derive: |_, _| Ok(Vec::new()),
+    }
 }
 
-const fn of_whole_keys(name: &'static str) -> Table {
+const fn shared_table(name: &'static str) -> Table {
     Table { family: None, ..plain(name, Family::Format, column("key", Kind::Key), None) }
 }
 
 /// Families without a table of their own. Most commands only read here.
-static METADATA: Table = of_whole_keys("metadata");
+static METADATA: Table = shared_table("metadata");
 /// Queues of deferred work. Most commands only write here. Sharing a table with the rows that they read would
 /// cause false conflicts, because PostgreSQL tracks reads by index page.
-static QUEUES: Table = of_whole_keys("queues");
+static QUEUES: Table = shared_table("queues");
 
-static OWN_TABLES: [Table; 16] = [
+static DEDICATED_TABLES: [Table; 16] = [
     // Each counter has its own column. See [`super::counters`].
     plain("counters", Family::Counters, column("key", Kind::Key), None),
     Table {
-        told: &[("name", "text")],
-        tell: |value, _| Ok(vec![Value::Text(TenantRow::decode(value)?.name)]),
+        derived_columns: &[("name", "text")],
+        derive: |value, _| Ok(vec![Value::Text(TenantRow::decode(value)?.name)]),
         ..plain("tenants", Family::Tenant, TENANT, None)
     },
     Table {
-        told: &[("logical_bytes", "bigint"), ("files", "bigint")],
-        tell: tell_usage,
+        derived_columns: &[("logical_bytes", "bigint"), ("files", "bigint")],
+        derive: usage_columns,
         ..plain("tenant_usage", Family::Usage, TENANT, None)
     },
     plain("feeds", Family::Feed, TENANT, None),
@@ -103,24 +110,24 @@ static OWN_TABLES: [Table; 16] = [
     plain("audit_records", Family::AuditRecord, TENANT, Some(column("place", Kind::Rest))),
     plain("tenant_keys", Family::TenantKey, TENANT, Some(column("name", Kind::Rest))),
     Table {
-        told: &[
+        derived_columns: &[
             ("id", "uuid"),
             ("is_directory", "boolean"),
             ("size", "bigint"),
             ("content_hash", "text"),
             ("modified_ms", "bigint"),
         ],
-        tell: tell_entry,
+        derive: entry_columns,
         ..plain("files", Family::Entry, TENANT, Some(column("path", Kind::Rest)))
     },
     Table {
-        told: &[("reference_count", "bigint"), ("size", "bigint"), ("copy_id", "uuid")],
-        tell: tell_own,
-        ..plain("content_references", Family::Own, TENANT, Some(column("content_hash", Kind::Hash)))
+        derived_columns: &[("reference_count", "bigint"), ("size", "bigint"), ("copy_id", "uuid")],
+        derive: reference_columns,
+        ..plain("content_references", Family::ContentRef, TENANT, Some(column("content_hash", Kind::Hash)))
     },
     Table {
-        told: &[("volume", "bigint"), ("stored_bytes", "bigint"), ("state", "text")],
-        tell: tell_copy,
+        derived_columns: &[("volume", "bigint"), ("stored_bytes", "bigint"), ("state", "text")],
+        derive: copy_columns,
         ..plain(
             "content_copies",
             Family::Copy,
@@ -133,8 +140,8 @@ static OWN_TABLES: [Table; 16] = [
     plain("manifest_chunks", Family::Refs, TENANT, Some(column("place", Kind::Rest))),
     plain("sessions", Family::Session, column("session_id", Kind::Id), None),
     Table {
-        told: &[("at_ms", "bigint")],
-        tell: |_, log_ms| Ok(vec![Value::number(log_ms)]),
+        derived_columns: &[("at_ms", "bigint")],
+        derive: |_, log_ms| Ok(vec![Value::number(log_ms)]),
         ..plain(
             "answers",
             Family::Answer,
@@ -150,32 +157,32 @@ static OWN_TABLES: [Table; 16] = [
     ),
 ];
 
-fn tell_usage(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
+fn usage_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     let row = UsageRow::decode(value)?;
     Ok(vec![Value::number(row.logical_bytes), Value::number(row.files)])
 }
 
-fn tell_entry(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
+fn entry_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     let EntryRow { id: EntryId(id), content, modified_ms, .. } = EntryRow::decode(value)?;
     Ok(vec![
         Value::Id(id),
-        Value::Flag(content == Content::Directory),
+        Value::Bool(content == Content::Directory),
         Value::number(content.size()),
-        content.hash().map_or(Value::Nothing, |hash| Value::Text(hash.to_string())),
+        content.hash().map_or(Value::Null, |hash| Value::Text(hash.to_string())),
         Value::number(modified_ms),
     ])
 }
 
-fn tell_own(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
-    let OwnRow { references, size, copy: CopyId(copy), .. } = OwnRow::decode(value)?;
+fn reference_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
+    let ContentRefRow { references, size, copy: CopyId(copy), .. } = ContentRefRow::decode(value)?;
     Ok(vec![Value::number(references), Value::Number(size.into()), Value::Id(copy)])
 }
 
-fn tell_copy(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
+fn copy_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     let CopyRow { copy, .. } = CopyRow::decode(value)?;
     let volume = match copy.location {
         Location::Volume { volume, .. } => Value::Number(volume.0.into()),
-        Location::Staged { .. } => Value::Nothing,
+        Location::Staged { .. } => Value::Null,
     };
     let state = match copy.state {
         CopyState::Live => "live",
@@ -187,15 +194,17 @@ fn tell_copy(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
 
 /// Returns the names of all tables that hold rows.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    OWN_TABLES.iter().chain([&METADATA, &QUEUES]).map(|table| table.name)
+    DEDICATED_TABLES.iter().chain([&METADATA, &QUEUES]).map(|table| table.name)
 }
 
 /// Returns the table for a row family. Families without a table of their own use one of the two shared
 /// tables.
 pub(super) fn table_of(family: u8) -> &'static Table {
-    let own = OWN_TABLES.iter().find(|table| table.family.is_some_and(|own| own as u8 == family));
-    let waits = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83);
-    own.unwrap_or(if waits { &QUEUES } else { &METADATA })
+    let dedicated =
+        DEDICATED_TABLES.iter().find(|table| table.family.is_some_and(|dedicated| dedicated as u8 == family));
+    let is_queue =
+        matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83);
+    dedicated.unwrap_or(if is_queue { &QUEUES } else { &METADATA })
 }
 
 /// Splits a key range into one piece per table, in key order.

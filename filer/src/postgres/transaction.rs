@@ -11,28 +11,28 @@ use hay_namespace::apply::apply;
 use hay_namespace::command::{Proposal, Reply};
 use hay_namespace::rows::{Batch, RowsError};
 use hay_namespace::schema::keys::{self, Family, Key};
-use hay_namespace::schema::values::{OwnRow, Row, SessionRow};
+use hay_namespace::schema::values::{ContentRefRow, Row, SessionRow};
 use tokio::runtime::Handle;
 
-use super::ahead::{client, new_copies, wanted};
-use super::bulk::{IS_HERE, left};
-use super::changes::{Changes, Write, counted, log_ms, take_old_answers, writes};
-use super::failure::{Failed, told};
-use super::lease::Fence;
-use super::rows::{Known, Moment, Purpose, ask};
-use super::shared::files::Updater;
-use super::shared::write_path::{Affected, IS_DEPLOYED};
-use super::statements::{Statement, engine, latest};
+use super::changes::{Changes, Write, counter_update, log_ms, take_expired_replies, writes};
+use super::error::describe;
+use super::failure::TransactionError;
+use super::fence::{Fence, IS_ACTIVE, inactive_error};
+use super::locks::{Isolation, LockMode, UNLOCK};
+use super::prefetch::{client_command, new_copies, predicted_keys};
+use super::rows::{Purpose, ReadCache, TransactionRows, run_statement};
+use super::shared_content::files::Updater;
+use super::shared_content::write_path::{Affected, IS_DEPLOYED};
+use super::statements::{Statement, engine_error, with_latest_reply};
 use super::tables::table_of;
-use super::turn::{Turn, UNLOCK};
 use super::value::Value;
 use crate::limits::SHARED_INDEX_PAGE_FILES;
 
 /// Selects each command's stored reply, if any, and the newest reply of its session.
-const ANSWERED: &str = "SELECT asked.session_id, asked.sequence, said.value, latest.sequence, latest.at_ms \
-     FROM unnest($1::uuid[], $2::bytea[]) AS asked (session_id, sequence) \
-     LEFT JOIN answers AS said ON said.session_id = asked.session_id AND said.sequence = asked.sequence \
-     LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = asked.session_id \
+const SELECT_REPLIES: &str = "SELECT command.session_id, command.sequence, stored.value, latest.sequence, latest.at_ms \
+     FROM unnest($1::uuid[], $2::bytea[]) AS command (session_id, sequence) \
+     LEFT JOIN answers AS stored ON stored.session_id = command.session_id AND stored.sequence = command.sequence \
+     LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = command.session_id \
                         ORDER BY sequence DESC LIMIT 1) AS latest ON true";
 
 /// Locks a row that is never changed, which writes a WAL record and so makes the commit wait for durability.
@@ -41,33 +41,16 @@ const ANSWERED: &str = "SELECT asked.session_id, asked.sequence, said.value, lat
 /// first attempt. That attempt may have lost its connection while waiting for a synchronous standby, and is
 /// then visible but not yet replicated. A transaction without writes would not wait for the standby. With
 /// this statement it waits for all earlier writes.
-pub(super) const AS_DURABLE: &str = "SELECT 1 FROM cluster FOR KEY SHARE";
+pub(super) const FORCE_DURABLE_COMMIT: &str = "SELECT 1 FROM cluster FOR KEY SHARE";
 
 /// Begins a transaction that may be lost in a crash, so its commit does not wait for the disk.
-const IN_PASSING: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off";
+const BEGIN_ASYNC: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off";
 
 /// A command and the tenant whose tree it addresses, if known.
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct TenantProposal {
     pub proposal: Proposal,
     pub tenant: Option<TenantId>,
-}
-
-/// Selects the isolation level for this database.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Isolation {
-    /// True if the database distributes tables over nodes that have no common snapshot.
-    pub is_distributed: bool,
-}
-
-impl Isolation {
-    pub fn begin(self) -> &'static str {
-        match self.is_distributed {
-            false => "BEGIN ISOLATION LEVEL SERIALIZABLE",
-            // All transactions are exclusive there, and each statement sees all earlier commits.
-            true => "BEGIN ISOLATION LEVEL READ COMMITTED",
-        }
-    }
 }
 
 /// One reply per command, or an error if its rows could not be read.
@@ -75,76 +58,82 @@ pub(super) type Replies = Vec<Result<Reply, Failure>>;
 
 /// The context of one transaction attempt.
 pub(super) struct Transaction<'t> {
-    pub link: &'t ClientWrapper,
+    pub connection: &'t ClientWrapper,
     pub runtime: &'t Handle,
     pub isolation: Isolation,
-    pub turn: Turn,
+    pub lock_mode: LockMode,
     /// If set, the transaction fails unless this filer still holds the lease.
     pub fence: Option<Fence>,
     /// The highest state-machine version that this filer supports.
-    pub known: u8,
+    pub supported_version: u8,
 }
 
 impl Transaction<'_> {
     /// Applies the commands in order, blocking the thread.
     ///
     /// # Errors
-    /// After an error nothing was applied, except that after `Failed::Gone` the outcome is unknown.
-    pub fn run(&self, asked: &[Asked]) -> Result<Replies, Failed> {
-        let done = self.attempt(asked);
-        if done.is_err() {
-            let back = self.runtime.block_on(self.link.batch_execute(&format!("ROLLBACK; {UNLOCK}")));
+    /// After an error nothing was applied, except that after `TransactionError::Disconnected` the outcome is unknown.
+    pub fn run(&self, items: &[TenantProposal]) -> Result<Replies, TransactionError> {
+        let result = self.attempt(items);
+        if result.is_err() {
+            let rolled_back =
+                self.runtime.block_on(self.connection.batch_execute(&format!("ROLLBACK; {UNLOCK}")));
             // If the rollback fails, the connection's state is unknown.
-            back.map_err(|error| Failed::Gone(told(&error)))?;
+            rolled_back.map_err(|error| TransactionError::Disconnected(describe(&error)))?;
         }
-        done
+        result
     }
 
-    fn attempt(&self, asked: &[Asked]) -> Result<Replies, Failed> {
-        let (known, has_index) = self.runtime.block_on(self.begin(asked))?;
-        let purpose = if self.turn == Turn::Alone { Purpose::Alone } else { Purpose::Beside };
-        let new = self.new_copies(asked, &known)?;
-        let mut moment = Moment::begun(self.link, self.runtime, purpose, known);
-        moment.assume_absent(new);
-        let mut batch = Batch::over(&moment).knowing(self.known);
-        let mut replies = Vec::with_capacity(asked.len());
-        for Asked { proposal, .. } in asked {
-            moment.take_assumed();
+    fn attempt(&self, items: &[TenantProposal]) -> Result<Replies, TransactionError> {
+        let (cache, has_index) = self.runtime.block_on(self.begin(items))?;
+        let purpose =
+            if self.lock_mode == LockMode::Exclusive { Purpose::Exclusive } else { Purpose::Concurrent };
+        let new = self.new_copies(items, &cache)?;
+        let mut view = TransactionRows::in_transaction(self.connection, self.runtime, purpose, cache);
+        view.assume_absent(new);
+        let mut batch = Batch::over(&view).with_max_version(self.supported_version);
+        let mut replies = Vec::with_capacity(items.len());
+        for TenantProposal { proposal, .. } in items {
+            view.take_assumed();
             replies.push(match apply(&mut batch, proposal) {
                 // A rejected command may not write the keys that it assumed absent, so no insert would verify
                 // the assumption.
                 Ok(Reply::Client(Err(failure)))
-                    if moment.take_assumed().iter().any(|assumed| !batch.sets(assumed)) =>
+                    if view.take_assumed().iter().any(|assumed| !batch.sets(assumed)) =>
                 {
-                    return Err(Failed::Known(failure.message));
+                    return Err(TransactionError::DuplicateKey(failure.message));
                 }
                 Ok(reply) => Ok(reply),
                 // After a database error, the other commands cannot read either.
                 Err(error @ RowsError::Engine(_)) => return Err(error.into()),
                 Err(error) => {
-                    tracing::error!(%error, "the metadata can't be read");
-                    Err(Failed::from(error).into_failure())
+                    tracing::error!(%error, "cannot read metadata");
+                    Err(TransactionError::from(error).into_failure())
                 }
             });
         }
         let changes = batch.into_changes();
-        self.commit(changes, moment.into_known(), has_index.then_some(asked))?;
+        self.commit(changes, view.into_cache(), has_index.then_some(items))?;
         Ok(replies)
     }
 
     /// Returns the keys of the commands' new copies, which are assumed absent because their ids are random. A
     /// lookup would read index pages that others insert into, and cause conflicts. A copy that its tenant
     /// already uses is not new.
-    fn new_copies(&self, asked: &[Asked], known: &Known) -> Result<Vec<Key>, RowsError> {
+    fn new_copies(&self, items: &[TenantProposal], cache: &ReadCache) -> Result<Vec<Key>, RowsError> {
         let mut new = Vec::new();
-        if self.turn == Turn::Alone {
+        if self.lock_mode == LockMode::Exclusive {
             return Ok(new);
         }
-        for Asked { proposal, tenant } in asked {
-            let brought = client(proposal).zip(*tenant).map(|(command, tenant)| new_copies(command, tenant));
-            for (copy, own) in brought.unwrap_or_default() {
-                let own =
-                    known.get(&own).and_then(Option::as_ref).map(|row| OwnRow::decode(row)).transpose()?;
+        for TenantProposal { proposal, tenant } in items {
+            let uploaded =
+                client_command(proposal).zip(*tenant).map(|(command, tenant)| new_copies(command, tenant));
+            for (copy, own) in uploaded.unwrap_or_default() {
+                let own = cache
+                    .get(&own)
+                    .and_then(Option::as_ref)
+                    .map(|row| ContentRefRow::decode(row))
+                    .transpose()?;
                 if own.is_none_or(|own| !copy.ends_with(own.copy.as_bytes())) {
                     new.push(copy);
                 }
@@ -155,43 +144,44 @@ impl Transaction<'_> {
 
     /// Takes the locks, begins the transaction and prefetches rows. The statements are pipelined and run in
     /// this order. Also returns whether the shared-content index is deployed.
-    async fn begin(&self, asked: &[Asked]) -> Result<(Known, bool), Failed> {
-        let wanted = wanted(asked.iter().map(|asked| (&asked.proposal, asked.tenant)));
-        let lock = self.turn.lock();
+    async fn begin(&self, items: &[TenantProposal]) -> Result<(ReadCache, bool), TransactionError> {
+        let predicted = predicted_keys(items.iter().map(|item| (&item.proposal, item.tenant)));
+        let lock = self.lock_mode.lock();
         let fence = self.fence.as_ref().map(Fence::check);
-        let is_here = Statement { sql: IS_HERE.to_owned(), values: Vec::new() };
+        let is_active = Statement { sql: IS_ACTIVE.to_owned(), values: Vec::new() };
         let is_deployed = Statement { sql: IS_DEPLOYED.to_owned(), values: Vec::new() };
-        let rows = wanted.into_iter().map(async |key| {
+        let rows = predicted.into_iter().map(async |key| {
             let table = table_of(key.first().copied().unwrap_or_default());
-            let found = ask(self.link, &table.one(&key, false)).await.map_err(engine)?;
+            let found =
+                run_statement(self.connection, &table.select_one(&key, false)).await.map_err(engine_error)?;
             let value = found.first().map(|row| table.read_value(row, 0)).transpose()?;
             Ok::<_, RowsError>((key, value))
         });
-        let (locked, here, deployed, answered, begun, fenced, rows) = join!(
-            self.link.batch_execute(&lock),
-            ask(self.link, &is_here),
-            ask(self.link, &is_deployed),
-            self.answered(asked),
-            self.link.batch_execute(self.isolation.begin()),
+        let (locked, active, deployed, sessions, begun, fenced, rows) = join!(
+            self.connection.batch_execute(&lock),
+            run_statement(self.connection, &is_active),
+            run_statement(self.connection, &is_deployed),
+            self.read_sessions(items),
+            self.connection.batch_execute(self.isolation.begin()),
             async {
                 match &fence {
                     None => Ok(true),
-                    Some(fence) => ask(self.link, fence).await.map(|found| !found.is_empty()),
+                    Some(fence) => run_statement(self.connection, fence).await.map(|found| !found.is_empty()),
                 }
             },
             join_all(rows),
         );
         locked.and(begun)?;
-        if here?.is_empty() {
-            return Err(Failed::Refused(left()));
+        if active?.is_empty() {
+            return Err(TransactionError::Fatal(inactive_error()));
         }
         if !fenced? {
-            let text = "another filer does the background's work by now";
-            return Err(Failed::Refused(Failure::new(ErrorCode::NotLeader, text)));
+            let text = "another filer has taken over the background-job lease";
+            return Err(TransactionError::Fatal(Failure::new(ErrorCode::NotLeader, text)));
         }
-        let mut known = rows.into_iter().collect::<Result<Known, _>>()?;
-        known.extend(answered?);
-        Ok((known, !deployed?.is_empty()))
+        let mut cache = rows.into_iter().collect::<Result<ReadCache, _>>()?;
+        cache.extend(sessions?);
+        Ok((cache, !deployed?.is_empty()))
     }
 
     /// Reads the sessions and stored replies of concurrent commands, before the transaction begins.
@@ -200,33 +190,34 @@ impl Transaction<'_> {
     /// transaction would make all commands conflict. The locks give the same guarantee. Sessions are opened
     /// and closed exclusively. A duplicate command waits in the same lane as the original and finds its
     /// reply. If two different commands have the same sequence number, the second fails to insert its reply.
-    async fn answered(&self, asked: &[Asked]) -> Result<Known, Failed> {
-        let mut known = Known::new();
-        if self.turn == Turn::Alone {
-            return Ok(known);
+    async fn read_sessions(&self, items: &[TenantProposal]) -> Result<ReadCache, TransactionError> {
+        let mut cache = ReadCache::new();
+        if self.lock_mode == LockMode::Exclusive {
+            return Ok(cache);
         }
-        let commands = || asked.iter().filter_map(|asked| client(&asked.proposal));
-        let lists = [
+        let commands = || items.iter().filter_map(|item| client_command(&item.proposal));
+        let arrays = [
             commands().map(|command| Value::Id(command.session.0)).collect::<Vec<_>>(),
             commands().map(|command| Value::Bytes(command.sequence.to_be_bytes().to_vec())).collect(),
         ];
-        let prepared = self.link.prepare_cached(ANSWERED).await?;
+        let prepared = self.connection.prepare_cached(SELECT_REPLIES).await?;
         let sessions = commands().map(async |command| {
             let key = keys::session(command.session);
-            let row = ask(self.link, &table_of(Family::Session as u8).one(&key, true)).await?;
+            let row = run_statement(self.connection, &table_of(Family::Session as u8).select_one(&key, true))
+                .await?;
             Ok::<_, tokio_postgres::Error>((key, row))
         });
         let (answers, sessions) = join!(
-            async { self.link.query_raw(&prepared, &lists).await?.try_collect::<Vec<_>>().await },
+            async { self.connection.query_raw(&prepared, &arrays).await?.try_collect::<Vec<_>>().await },
             try_join_all(sessions),
         );
         let mut last: HashMap<Key, (Vec<u8>, i64)> = HashMap::new();
         for answer in answers? {
             let id = SessionId(answer.try_get(0)?);
             let sequence: &[u8] = answer.try_get(1)?;
-            let said: Option<&[u8]> = answer.try_get(2)?;
+            let stored: Option<&[u8]> = answer.try_get(2)?;
             if let Ok(sequence) = sequence.try_into() {
-                known.insert(keys::answer(id, u64::from_be_bytes(sequence)), said.map(<[u8]>::to_vec));
+                cache.insert(keys::answer(id, u64::from_be_bytes(sequence)), stored.map(<[u8]>::to_vec));
             }
             if let Some(sequence) = answer.try_get(3)? {
                 last.insert(keys::session(id), (sequence, answer.try_get(4)?));
@@ -236,9 +227,9 @@ impl Transaction<'_> {
             let row = row.first().map(|row| row.try_get::<_, &[u8]>(0)).transpose()?;
             let row = row.map(SessionRow::decode).transpose().map_err(RowsError::from)?;
             let last = last.get(&key).map(|(sequence, at_ms)| (sequence.as_slice(), *at_ms));
-            known.insert(key, row.map(|row| latest(row, last).encode()));
+            cache.insert(key, row.map(|row| with_latest_reply(row, last).encode()));
         }
-        Ok(known)
+        Ok(cache)
     }
 
     /// Writes the changes and then commits. `indexed` holds the commands if the shared-content index is
@@ -246,23 +237,26 @@ impl Transaction<'_> {
     fn commit(
         &self,
         mut changes: Changes,
-        mut known: Known,
-        indexed: Option<&[Asked]>,
-    ) -> Result<(), Failed> {
-        let Self { link, runtime, turn, .. } = *self;
-        let old = if turn == Turn::Alone { None } else { take_old_answers(&mut changes) };
-        let log_ms = log_ms(&changes, &known)?;
-        runtime.block_on(write(link, &changes, &known, (turn, log_ms)))?;
+        mut cache: ReadCache,
+        indexed: Option<&[TenantProposal]>,
+    ) -> Result<(), TransactionError> {
+        let Self { connection, runtime, lock_mode, .. } = *self;
+        let old = if lock_mode == LockMode::Exclusive { None } else { take_expired_replies(&mut changes) };
+        let log_ms = log_ms(&changes, &cache)?;
+        runtime.block_on(write(connection, &changes, &cache, (lock_mode, log_ms)))?;
         if changes.is_empty() {
-            runtime.block_on(ask(link, &Statement { sql: AS_DURABLE.to_owned(), values: Vec::new() }))?;
-        } else if let Some(asked) = indexed {
-            let proposals = asked.iter().map(|asked| &asked.proposal);
-            let affected = Affected::by(proposals.clone(), &changes, &known)?;
+            runtime.block_on(run_statement(
+                connection,
+                &Statement { sql: FORCE_DURABLE_COMMIT.to_owned(), values: Vec::new() },
+            ))?;
+        } else if let Some(items) = indexed {
+            let proposals = items.iter().map(|item| &item.proposal);
+            let affected = Affected::from_changes(proposals.clone(), &changes, &cache)?;
             let now_ms = proposals.map(|proposal| proposal.wall_ms).fold(log_ms, u64::max);
-            known.extend(changes);
-            let rows = Moment::begun(link, runtime, Purpose::Alone, known);
+            cache.extend(changes);
+            let rows = TransactionRows::in_transaction(connection, runtime, Purpose::Exclusive, cache);
             affected.apply(&Updater {
-                link,
+                connection,
                 runtime,
                 rows: &rows,
                 now_ms,
@@ -279,23 +273,26 @@ impl Transaction<'_> {
     /// are needed until the new reply is committed, and closing a session takes the exclusive lock, so they
     /// are deleted between the commit and the unlock. Any that a crash leaves behind are deleted with the
     /// session.
-    async fn end(&self, old: Option<Write>) -> Result<(), Failed> {
+    async fn end(&self, old: Option<Write>) -> Result<(), TransactionError> {
         let Some(old) = old else {
             let (committed, unlocked) =
-                join!(self.link.batch_execute("COMMIT"), self.link.batch_execute(UNLOCK));
+                join!(self.connection.batch_execute("COMMIT"), self.connection.batch_execute(UNLOCK));
             return Ok(committed.and(unlocked)?);
         };
         // Prepare first, so that the pipelined statements below run in order.
-        let remove = self.link.prepare_cached(&old.sql).await?;
-        self.link.batch_execute("COMMIT").await?;
+        let remove = self.connection.prepare_cached(&old.sql).await?;
+        self.connection.batch_execute("COMMIT").await?;
         let unlock = format!("COMMIT; {UNLOCK}");
         let (_, removed, unlocked) = join!(
-            self.link.batch_execute(IN_PASSING),
-            self.link.execute_raw(&remove, &old.lists),
-            self.link.batch_execute(&unlock),
+            self.connection.batch_execute(BEGIN_ASYNC),
+            self.connection.execute_raw(&remove, &old.arrays),
+            self.connection.batch_execute(&unlock),
         );
         if let Err(error) = removed {
-            tracing::debug!(error = told(&error), "old answers stay until their session ends");
+            tracing::debug!(
+                error = describe(&error),
+                "cannot delete old stored replies; they remain until the session ends"
+            );
         }
         Ok(unlocked?)
     }
@@ -303,21 +300,21 @@ impl Transaction<'_> {
 
 /// Writes the changes with pipelined statements, batched by table.
 pub(super) async fn write(
-    link: &ClientWrapper,
+    connection: &ClientWrapper,
     changes: &Changes,
-    known: &Known,
-    (turn, log_ms): (Turn, u64),
-) -> Result<(), Failed> {
-    let writes = writes(changes, known, (turn, log_ms))?;
-    let counted = counted(changes, known, turn)?;
+    cache: &ReadCache,
+    (lock_mode, log_ms): (LockMode, u64),
+) -> Result<(), TransactionError> {
+    let writes = writes(changes, cache, (lock_mode, log_ms))?;
+    let counter_statement = counter_update(changes, cache, lock_mode)?;
     let written = writes.iter().map(async |write| {
-        let prepared = link.prepare_cached(&write.sql).await?;
-        link.execute_raw(&prepared, &write.lists).await.map(drop)
+        let prepared = connection.prepare_cached(&write.sql).await?;
+        connection.execute_raw(&prepared, &write.arrays).await.map(drop)
     });
     let (written, counted) = join!(try_join_all(written), async {
-        match &counted {
+        match &counter_statement {
             None => Ok(()),
-            Some(counted) => ask(link, counted).await.map(drop),
+            Some(statement) => run_statement(connection, statement).await.map(drop),
         }
     });
     written?;

@@ -18,9 +18,9 @@ pub(super) enum Value {
     /// `text`
     Text(String),
     /// `boolean`
-    Flag(bool),
+    Bool(bool),
     /// NULL
-    Nothing,
+    Null,
 }
 
 impl Value {
@@ -37,8 +37,8 @@ impl ToSql for Value {
             Self::Bytes(value) => value.as_slice().to_sql(kind, out),
             Self::Number(value) => value.to_sql(kind, out),
             Self::Text(value) => value.to_sql(kind, out),
-            Self::Flag(value) => value.to_sql(kind, out),
-            Self::Nothing => Ok(IsNull::Yes),
+            Self::Bool(value) => value.to_sql(kind, out),
+            Self::Null => Ok(IsNull::Yes),
         }
     }
 

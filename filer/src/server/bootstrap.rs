@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
-use hay_namespace::apply::Applied;
+use hay_namespace::apply::OpResult;
 use hay_namespace::command::{Bootstrap, Bootstrapped, Op, Reply, TokenHash};
 use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{TenantNameRow, TokenRow};
-use hay_namespace::tenants::has_name;
+use hay_namespace::tenants::has_named_key;
 
-use super::{Filer, core};
+use super::core::unexpected_reply;
+use super::filer::Filer;
 use crate::store::Effort;
 
 /// Retries while waiting for a leader, [`LEADER_PAUSE`] apart.
@@ -26,7 +27,7 @@ impl Filer {
     /// Returns `invalid_argument` if the name is invalid or the token belongs to another tenant.
     pub async fn bootstrap(&self, tenant_name: &str, token: TokenHash) -> Result<Bootstrapped, Failure> {
         let random = &self.core.random;
-        let wanted = Bootstrap {
+        let request = Bootstrap {
             tenant_name: tenant_name.to_owned(),
             tenant: TenantId::from_random(random.u128()),
             root: EntryId::from_random(random.u128()),
@@ -35,9 +36,9 @@ impl Filer {
         };
         let mut tries = 0;
         loop {
-            match self.core.propose(Op::Bootstrap(wanted.clone())).await {
-                Ok(Reply::Bootstrapped(done)) => return done,
-                Ok(_) => return Err(core::unexpected()),
+            match self.core.propose(Op::Bootstrap(request.clone())).await {
+                Ok(Reply::Bootstrapped(result)) => return result,
+                Ok(_) => return Err(unexpected_reply()),
                 Err(failure) if failure.code == ErrorCode::NotLeader && tries < LEADER_TRIES => {
                     tries += 1;
                     tokio::time::sleep(LEADER_PAUSE).await;
@@ -60,9 +61,9 @@ impl Filer {
         token: TokenHash,
         renew: bool,
     ) -> Result<bool, Failure> {
-        self.core.group.read_barrier().await?;
+        self.core.backend.read_barrier().await?;
         let name = tenant_name.to_owned();
-        let known = self.core.reader.query(Effort::Small, move |rows| administers(rows, &name, &token));
+        let known = self.core.reader.query(Effort::Small, move |rows| is_admin_token(rows, &name, &token));
         match known.await? {
             Some(known) if known || !renew => Ok(known),
             _ => self.bootstrap(tenant_name, token).await.map(|_| true),
@@ -72,11 +73,11 @@ impl Filer {
 
 /// Returns whether `token` is an administrator token of the named tenant. Returns `None` if the tenant does
 /// not exist, or if the token predates named keys and has no name yet.
-fn administers(rows: &dyn Rows, tenant_name: &str, token: &TokenHash) -> Applied<Option<bool>> {
+fn is_admin_token(rows: &dyn Rows, tenant_name: &str, token: &TokenHash) -> OpResult<Option<bool>> {
     let Some(named) = read::<TenantNameRow>(rows, &keys::tenant_name(tenant_name))? else { return Ok(None) };
     let known = read::<TokenRow>(rows, &keys::token(token))?;
     match known.filter(|row| row.tenant == named.tenant && row.administrator) {
-        Some(row) => Ok(has_name(rows, &row)?.then_some(true)),
+        Some(row) => Ok(has_named_key(rows, &row)?.then_some(true)),
         None => Ok(Some(false)),
     }
 }
@@ -88,9 +89,9 @@ mod tests {
     use hay_namespace::rows::MemoryRows;
 
     #[test]
-    fn a_token_without_a_name_is_brought_once_more_and_one_that_was_revoked_is_not() {
+    fn unnamed_token_is_bootstrapped_again_but_revoked_one_is_not() {
         let mut rows = MemoryRows::new();
-        let known = |rows: &MemoryRows| administers(rows, "default", &TOKEN).unwrap();
+        let known = |rows: &MemoryRows| is_admin_token(rows, "default", &TOKEN).unwrap();
         assert_eq!(known(&rows), None);
         rows.apply(&[bootstrap()]);
         assert_eq!(known(&rows), Some(true));

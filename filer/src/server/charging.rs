@@ -1,88 +1,74 @@
-//! Background job that closes the usage meters at the end of each day and apportions the charges for shared
-//! contents, plus the usage queries. Only the leader runs the job. Each step stores its progress, so a new
-//! leader can resume.
+//! Closes the usage meters at the end of each day, apportions the charges for shared contents, and serves the
+//! usage queries. Each step stores its progress, so a new leader can resume.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::audit::Action as Deed;
+use hay_common::audit::Action as AuditAction;
 use hay_common::charging::Charging;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, TenantId};
+use hay_jobs::Progress;
 use hay_namespace::apply::{Refusal, log_time};
+use hay_namespace::charging::apportion::{Page, page};
 use hay_namespace::charging::contents::{ContentReport, content};
-use hay_namespace::charging::reckon::{Page, page};
 use hay_namespace::charging::report::{Period, UsageReport, charging, report};
 use hay_namespace::charging::shared::{SharedContent, SharedQuery, contents};
-use hay_namespace::charging::{Metering, Next, Reckoned, SINCE, behind, is_due, state};
+use hay_namespace::charging::{ChargeBatch, Metering, Next, SINCE, is_due, stale_meters, state};
 use hay_namespace::command::{Caller, Op, Reply, TokenHash};
 use hay_namespace::rows::Rows;
-use hay_namespace::schema::charging::{ChargingRow, Place};
+use hay_namespace::schema::charging::{ChargingRow, RoundCursor};
 
-use super::agreement::look;
-use super::background::not_leading;
-use super::core::{Core, unexpected};
+use super::core::{Core, unexpected_reply};
+use super::state_version::query_version;
 use crate::limits::{
-    CHANGES_FORGETS_MAX, METERS_AT_ONCE, RECKON_EVERY, RECKON_LOOK_MAX, RECKON_NOTED_EVERY,
-    RECKON_REST_FACTOR, USAGE_FORGOTTEN_MAX, USAGE_LOOK_EVERY,
+    CHARGING_CHECKPOINT_INTERVAL, CHARGING_INTERVAL, CHARGING_PAGE_ROWS_MAX, CHARGING_THROTTLE_FACTOR,
+    EXPIRE_COMMANDS_MAX, METER_BATCH_MAX, USAGE_EXPIRE_BATCH_MAX,
 };
 use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The day and the charging run for which this filer has updated all meters.
-type Ran = Option<(u64, u64)>;
-
-/// Runs the job while this filer is the leader.
-pub(super) async fn attend(core: Arc<Core>) {
-    let mut leading = core.group.leading();
-    while leading.wait_for(Option::is_some).await.is_ok() {
-        let mut ran = None;
-        while leading.borrow().is_some() {
-            if let Err(failure) = core.keep_accounts(&mut ran).await
-                && !not_leading(&failure)
-            {
-                tracing::warn!(%failure, "what tenants use was not accounted for; it will be later");
-            }
-            tokio::time::sleep(USAGE_LOOK_EVERY).await;
-        }
-    }
-}
+pub(super) type MeteredUpTo = Option<(u64, u64)>;
 
 fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Core {
-    /// Does the metering and charging work that is due. `ran` tracks what has been done.
-    pub(super) async fn keep_accounts(&self, ran: &mut Ran) -> Result<(), Failure> {
-        if self.reader.query(Effort::Small, look(self.state_version)).await? < SINCE {
+    /// Does the metering and charging work that is due. `metered` tracks what has been done.
+    pub(super) async fn update_accounts(
+        &self,
+        metered: &mut MeteredUpTo,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        if self.reader.query(Effort::Small, query_version(self.state_version)).await? < SINCE {
             return Ok(());
         }
         let (state, now_ms) = self.charging_state().await?;
-        let due = Some((now_ms / DAY_MS, state.done));
-        if *ran != due {
+        let due = Some((now_ms / DAY_MS, state.effective_round));
+        if *metered != due {
             self.run_meters().await?;
-            self.forget_usage().await?;
-            *ran = due;
+            self.expire_usage().await?;
+            *metered = due;
         }
-        let is_old = now_ms >= state.done_ms.saturating_add(ms(RECKON_EVERY));
-        if state.mode != Charging::Full && (state.at.is_some() || is_old) {
-            self.reckon().await?;
+        let is_stale = now_ms >= state.effective_since_ms.saturating_add(ms(CHARGING_INTERVAL));
+        if state.mode != Charging::Full && (state.cursor.is_some() || is_stale) {
+            self.compute_charges(progress).await?;
         }
         Ok(())
     }
 
     async fn charging_state(&self) -> Result<(ChargingRow, u64), Failure> {
-        let look = |rows: &dyn Rows| Ok((state(rows)?, log_time(rows)?));
-        self.reader.query(Effort::Small, look).await
+        let query = |rows: &dyn Rows| Ok((state(rows)?, log_time(rows)?));
+        self.reader.query(Effort::Small, query).await
     }
 
-    async fn meter(&self, wanted: Metering) -> Result<(u64, bool), Failure> {
-        match self.propose(Op::Meter(wanted)).await? {
-            Reply::Swept { done, more } => Ok((done, more)),
-            _ => Err(unexpected()),
+    async fn meter(&self, request: Metering) -> Result<(u64, bool), Failure> {
+        match self.propose(Op::Meter(request)).await? {
+            Reply::Progress { done, more } => Ok((done, more)),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -90,8 +76,9 @@ impl Core {
     async fn run_meters(&self) -> Result<(), Failure> {
         let mut after = None;
         loop {
-            let look = move |rows: &dyn Rows| behind(rows, after, METERS_AT_ONCE).map_err(Refusal::from);
-            let (tenants, next) = self.reader.query(Effort::Large, look).await?;
+            let query =
+                move |rows: &dyn Rows| stale_meters(rows, after, METER_BATCH_MAX).map_err(Refusal::from);
+            let (tenants, next) = self.reader.query(Effort::Large, query).await?;
             if !tenants.is_empty() {
                 self.meter(Metering::Run { tenants }).await?;
             }
@@ -103,73 +90,81 @@ impl Core {
     }
 
     /// Expires daily records older than the retention period. A large backlog is left for the next day.
-    async fn forget_usage(&self) -> Result<(), Failure> {
+    async fn expire_usage(&self) -> Result<(), Failure> {
         let kept_ms = ms(self.usage_kept);
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
-        for _ in 0..CHANGES_FORGETS_MAX {
+        for _ in 0..EXPIRE_COMMANDS_MAX {
             if !self.reader.query(Effort::Small, is_due).await? {
                 break;
             }
-            self.meter(Metering::Forget { kept_ms, max: USAGE_FORGOTTEN_MAX }).await?;
+            self.meter(Metering::Expire { kept_ms, max: USAGE_EXPIRE_BATCH_MAX }).await?;
         }
         Ok(())
     }
 
     /// Scans all contents to compute the charges, resuming from the saved position.
-    async fn reckon(&self) -> Result<(), Failure> {
-        let (ChargingRow { mode: by, mut at, .. }, _) = self.charging_state().await?;
+    async fn compute_charges(&self, progress: &Progress) -> Result<(), Failure> {
+        progress.set_detail("apportioning the charges for shared contents");
+        let (ChargingRow { mode: by, cursor: mut at, .. }, _) = self.charging_state().await?;
         if at.is_some_and(|at| at.part > 0) {
             // The previous run saved its last results for only some tenants. Resuming would charge those
             // twice, so start over.
-            let anew = Reckoned { by, at, found: Vec::new(), next: Next::Anew };
-            if self.meter(Metering::Reckon(anew)).await?.0 == 0 {
+            let restart = ChargeBatch { mode: by, cursor: at, charges: Vec::new(), next: Next::Restart };
+            if self.meter(Metering::Apportion(restart)).await?.0 == 0 {
                 return Ok(());
             }
-            at = self.charging_state().await?.0.at;
+            at = self.charging_state().await?.0.cursor;
         }
-        let (mut found, mut noted) = (BTreeMap::new(), self.clock.monotonic());
+        let (mut found, mut saved_at) = (BTreeMap::new(), self.clock.monotonic());
         let mut from = at.map_or(ContentHash([0; 32]), |at| at.from);
         loop {
-            let begun = self.clock.monotonic();
-            let look = move |rows: &dyn Rows| page(rows, by, &from, RECKON_LOOK_MAX).map_err(Refusal::from);
-            let Page { found: more, next } = self.reader.query(Effort::Large, look).await?;
+            let started = self.clock.monotonic();
+            let query =
+                move |rows: &dyn Rows| page(rows, by, &from, CHARGING_PAGE_ROWS_MAX).map_err(Refusal::from);
+            let Page { charges: more, next } = self.reader.query(Effort::Large, query).await?;
             for (tenant, bytes) in more {
                 *found.entry(tenant).or_insert(0) += bytes;
             }
             let now = self.clock.monotonic();
-            if next.is_none() || now.saturating_sub(noted) >= RECKON_NOTED_EVERY {
+            if next.is_none() || now.saturating_sub(saved_at) >= CHARGING_CHECKPOINT_INTERVAL {
                 let end = next.map_or(Next::End, Next::From);
-                at = self.note_reckoned((by, at), std::mem::take(&mut found), end).await?;
-                noted = now;
+                at = self.save_charges((by, at), std::mem::take(&mut found), end).await?;
+                saved_at = now;
                 if at.is_none() {
                     return Ok(());
                 }
             }
             from = next.unwrap_or(from);
-            tokio::time::sleep(now.saturating_sub(begun) * RECKON_REST_FACTOR).await;
+            progress.throttle(now.saturating_sub(started) * CHARGING_THROTTLE_FACTOR).await;
         }
     }
 
     /// Saves the results in batches of tenants and returns the new position. Returns `None` if the run is
     /// complete or has been superseded.
-    async fn note_reckoned(
+    async fn save_charges(
         &self,
-        (by, mut at): (Charging, Option<Place>),
+        (by, mut at): (Charging, Option<RoundCursor>),
         found: BTreeMap<TenantId, u64>,
         end: Next,
-    ) -> Result<Option<Place>, Failure> {
+    ) -> Result<Option<RoundCursor>, Failure> {
         let found: Vec<(TenantId, u64)> = found.into_iter().collect();
-        let mut parts = found.chunks(METERS_AT_ONCE).peekable();
+        let mut parts = found.chunks(METER_BATCH_MAX).peekable();
         loop {
             let found = parts.next().unwrap_or_default().to_vec();
             let is_last = parts.peek().is_none();
             let next = if is_last { end } else { Next::Same };
-            if self.meter(Metering::Reckon(Reckoned { by, at, found, next })).await?.0 == 0 {
+            if self
+                .meter(Metering::Apportion(ChargeBatch { mode: by, cursor: at, charges: found, next }))
+                .await?
+                .0
+                == 0
+            {
                 return Ok(None);
             }
             // A run that was restarted in the meantime is back at the first content.
-            let goes_on = |at: &Place| if is_last { next == Next::From(at.from) } else { at.part > 0 };
-            at = self.charging_state().await?.0.at.filter(goes_on);
+            let is_same_run =
+                |at: &RoundCursor| if is_last { next == Next::From(at.from) } else { at.part > 0 };
+            at = self.charging_state().await?.0.cursor.filter(is_same_run);
             if is_last || at.is_none() {
                 return Ok(at);
             }
@@ -177,26 +172,26 @@ impl Core {
     }
 
     /// Returns a tenant's usage report.
-    pub async fn usage_report(&self, token: TokenHash, wanted: Period) -> Result<UsageReport, Failure> {
-        self.group.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| report(rows, &token, wanted)).await;
-        self.auditing.note(token, (Deed::Administer, ""), &found);
+    pub async fn usage_report(&self, token: TokenHash, request: Period) -> Result<UsageReport, Failure> {
+        self.backend.read_barrier().await?;
+        let found = self.reader.query(Effort::Large, move |rows| report(rows, &token, request)).await;
+        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
         found
     }
 
     /// Returns the charging mode and the state of the charging job.
     pub async fn charging(&self, token: TokenHash) -> Result<ChargingRow, Failure> {
-        self.group.read_barrier().await?;
+        self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Small, move |rows| charging(rows, &token)).await;
-        self.auditing.note(token, (Deed::Administer, ""), &found);
+        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
         found
     }
 
     /// Returns the tenants that reference a content, and its copies.
     pub async fn content(&self, token: TokenHash, hash: ContentHash) -> Result<ContentReport, Failure> {
-        self.group.read_barrier().await?;
+        self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| content(rows, &token, &hash)).await;
-        self.auditing.note(token, (Deed::Administer, ""), &found);
+        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
         found
     }
 
@@ -205,11 +200,11 @@ impl Core {
     pub async fn shared_contents(
         &self,
         caller: Caller,
-        wanted: SharedQuery,
+        request: SharedQuery,
     ) -> Result<(Vec<SharedContent>, Option<Vec<u8>>), Failure> {
-        self.group.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| contents(rows, caller, &wanted)).await;
-        self.auditing.note(caller.token, (Deed::Read, ""), &found);
+        self.backend.read_barrier().await?;
+        let found = self.reader.query(Effort::Large, move |rows| contents(rows, caller, &request)).await;
+        self.audit_state.count_denial(caller.token, (AuditAction::Read, ""), &found);
         found
     }
 }

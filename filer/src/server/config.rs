@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
 
-use crate::limits::{AUDIT_KEPT, CHANGES_KEPT, USAGE_KEPT};
+use crate::limits::{AUDIT_RETENTION, CHANGES_RETENTION, USAGE_RETENTION};
 
 pub use crate::store::PathIndexMode;
 use hay_common::clock::SharedClock;
@@ -73,9 +73,9 @@ impl FilerConfig {
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             log_segment_bytes: LOG_SEGMENT_BYTES,
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
-            changes_kept: CHANGES_KEPT,
-            audit_kept: AUDIT_KEPT,
-            usage_kept: USAGE_KEPT,
+            changes_kept: CHANGES_RETENTION,
+            audit_kept: AUDIT_RETENTION,
+            usage_kept: USAGE_RETENTION,
             dedup_across_tenants: false,
             state_version: STATE_VERSION,
         }

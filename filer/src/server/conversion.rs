@@ -20,16 +20,16 @@ use hay_namespace::rows::{Order, Rows, RowsError, Walk};
 use hay_namespace::schema::keys::{self, Key};
 use tokio::runtime::Handle;
 
-use self::plan::{Says, Step as Next};
-use super::FilerConfig;
+use self::plan::{Blocker, DirState, NextStep};
+use super::config::FilerConfig;
 use crate::postgres::{Address, Bulk, OpenError};
 use crate::store::{
-    Content, Effort, Layout, LayoutError, OpenStoreError, Reader, Step, Sum, everything, open_here,
-    to_failure,
+    Effort, Layout, LayoutError, OpenStoreError, Reader, RowsSummary, Step, SummaryBuilder, all_keys,
+    open_local, to_failure,
 };
 
 /// Bytes of rows per write batch. A batch must fit in one log command.
-const AT_ONCE_BYTES: usize = MIB / 2;
+const BATCH_BYTES: usize = MIB / 2;
 
 /// Why a move failed.
 #[derive(Debug, thiserror::Error)]
@@ -42,23 +42,23 @@ pub enum ConversionError {
     Store(#[from] OpenStoreError),
     /// A Raft log error.
     #[error(
-        "the filer's log can't be used alone (where several filers are in its group, remove the others first): {0}"
+        "cannot run the filer's Raft log as a group of one (remove any other filers from the group first): {0}"
     )]
-    Log(String),
+    Backend(String),
     /// The directory holds no active metadata.
-    #[error("{} holds no metadata of a filer", .0.display())]
-    Nothing(PathBuf),
+    #[error("{} contains no filer metadata", .0.display())]
+    NoMetadata(PathBuf),
     /// The directory already holds active metadata.
-    #[error("{} holds metadata already: name a new directory", .0.display())]
-    There(PathBuf),
+    #[error("{} already contains metadata; specify a new directory", .0.display())]
+    AlreadyExists(PathBuf),
     /// The database holds no metadata.
-    #[error("the database holds no metadata of a filer: name another one")]
+    #[error("the database contains no filer metadata; specify another database")]
     Empty,
     /// Copying the rows failed.
-    #[error("the rows can't be copied: {0}")]
+    #[error("cannot copy the metadata: {0}")]
     Copy(Failure),
     /// The copy differs from the source.
-    #[error("the copy holds other rows than the metadata: it was given up")]
+    #[error("the copy differs from the source metadata and was not activated")]
     Different,
 }
 
@@ -68,65 +68,77 @@ impl From<LayoutError> for ConversionError {
     }
 }
 
+impl Blocker {
+    fn into_error(self, dir: &std::path::Path) -> ConversionError {
+        match self {
+            Self::NoFiles => ConversionError::NoMetadata(dir.to_owned()),
+            Self::FilesInUse => ConversionError::AlreadyExists(dir.to_owned()),
+            Self::EmptyDatabase => ConversionError::Empty,
+            Self::DatabaseInUse => OpenError::NotEmpty.into(),
+            Self::MovedElsewhere => OpenError::Inactive.into(),
+        }
+    }
+}
+
 /// A progress callback.
 pub type Progress = Arc<dyn Fn(Step) + Send + Sync>;
 
 /// A filer's local store and log, opened exclusively.
-struct Files {
+struct LocalStore {
     group: Group,
     reader: Reader,
 }
 
-impl Files {
+impl LocalStore {
     async fn open(config: &FilerConfig, disk: SharedDisk, is_new: bool) -> Result<Self, ConversionError> {
         let (dir, mode, cache) = (config.dir.clone(), config.path_index_mode, config.cache_size_mb * MIB);
         let opening = disk.clone();
-        let opened = tokio::task::spawn_blocking(move || open_here(&dir, mode, cache, opening));
-        let log = |error: &dyn std::fmt::Display| ConversionError::Log(error.to_string());
+        let opened = tokio::task::spawn_blocking(move || open_local(&dir, mode, cache, opening));
+        let log = |error: &dyn std::fmt::Display| ConversionError::Backend(error.to_string());
         let (machine, reader) = opened.await.map_err(|error| log(&error))??;
-        let alone = GroupConfig::sole("filer", config.dir.join("raft"), config.cluster);
-        let alone = GroupConfig { member: alone.member.filter(|_| is_new), ..alone };
-        let group = Group::start(alone, Box::new(machine), disk).await.map_err(|error| log(&error))?;
+        let group_config = GroupConfig::standalone("filer", config.dir.join("raft"), config.cluster);
+        let group_config = GroupConfig { member: group_config.member.filter(|_| is_new), ..group_config };
+        let group = Group::start(group_config, Box::new(machine), disk).await.map_err(|error| log(&error))?;
         Ok(Self { group, reader })
     }
 
     async fn close(self) -> Result<(), ConversionError> {
-        self.group.shutdown().await.map_err(|error| ConversionError::Log(error.to_string()))
+        self.backend.shutdown().await.map_err(|error| ConversionError::Backend(error.to_string()))
     }
 }
 
-type Rowed = BTreeMap<Key, Option<Vec<u8>>>;
+type RowBatch = BTreeMap<Key, Option<Vec<u8>>>;
 
-/// Passes all rows to `take` in batches and returns their digest. Engine-private rows are skipped.
-fn all(
+/// Passes all rows to `sink` in batches and returns their digest. Engine-private rows are skipped.
+fn scan_all(
     rows: &dyn Rows,
     progress: &dyn Fn(u64),
-    take: &mut dyn FnMut(Rowed) -> Result<(), RowsError>,
-) -> Result<Content, RowsError> {
-    let (mut sum, mut some, mut bytes) = (Sum::default(), Rowed::new(), 0);
-    let own = [keys::format(), keys::applied()];
-    rows.walk(&everything(), Order::Forward, &mut |key, value| {
-        if own.iter().any(|own| own == key) {
-            return Ok(Walk::On);
+    sink: &mut dyn FnMut(RowBatch) -> Result<(), RowsError>,
+) -> Result<RowsSummary, RowsError> {
+    let (mut sum, mut batch, mut bytes) = (SummaryBuilder::default(), RowBatch::new(), 0);
+    let private = [keys::format(), keys::applied()];
+    rows.walk(&all_keys(), Order::Forward, &mut |key, value| {
+        if private.iter().any(|private| private == key) {
+            return Ok(Walk::Continue);
         }
         sum.add(key, value);
         bytes += key.len() + value.len();
-        some.insert(key.to_vec(), Some(value.to_vec()));
-        if bytes >= AT_ONCE_BYTES {
-            progress(some.len() as u64);
-            take(std::mem::take(&mut some))?;
+        batch.insert(key.to_vec(), Some(value.to_vec()));
+        if bytes >= BATCH_BYTES {
+            progress(batch.len() as u64);
+            sink(std::mem::sink(&mut batch))?;
             bytes = 0;
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
-    progress(some.len() as u64);
-    take(some)?;
-    Ok(sum.end())
+    progress(batch.len() as u64);
+    sink(batch)?;
+    Ok(sum.finish())
 }
 
 /// Reads the directory's record of where the active metadata is.
-fn says(layout: &Layout, disk: &dyn Disk) -> Result<Says, LayoutError> {
-    Ok(Says {
+fn read_dir_state(layout: &Layout, disk: &dyn Disk) -> Result<DirState, LayoutError> {
+    Ok(DirState {
         has_files: layout.current(disk)?.is_some(),
         in_postgres: layout.is_in_postgres(disk)?,
         moved: layout.moved(disk)?,
@@ -144,53 +156,54 @@ pub async fn into_postgres(
     disk: SharedDisk,
     database: &Address,
     progress: Progress,
-) -> Result<Option<Content>, ConversionError> {
-    let layout = Layout::at(&config.dir);
-    let said = says(&layout, disk.as_ref())?;
+) -> Result<Option<RowsSummary>, ConversionError> {
+    let layout = Layout::new(&config.dir);
+    let dir_state = read_dir_state(&layout, disk.as_ref())?;
     let bulk = Arc::new(Bulk::begin(database, config.cluster).await?);
-    let next = plan::into_database(said, bulk.holds()).map_err(|why| why.into_error(&config.dir))?;
-    if next == Next::Done {
+    let next =
+        plan::into_database(dir_state, bulk.state()).map_err(|blocker| blocker.into_error(&config.dir))?;
+    if next == NextStep::Done {
         return Ok(None);
     }
-    let files = Files::open(config, disk.clone(), false).await?;
-    let brought = async {
-        if next == Next::Replace {
+    let files = LocalStore::open(config, disk.clone(), false).await?;
+    let imported = async {
+        if next == NextStep::Replace {
             bulk.clear().await?;
         }
-        let copied = compare(&files, &bulk, next != Next::Finish, progress).await?;
-        if next != Next::Finish {
+        let copied = compare(&files, &bulk, next != NextStep::Finish, progress).await?;
+        if next != NextStep::Finish {
             // Both sides record the move id before the switch, so that each can be matched with the other.
-            layout.set_moved(disk.as_ref(), bulk.leave().await?)?;
+            layout.set_moved(disk.as_ref(), bulk.deactivate().await?)?;
         }
         bulk.commit().await?;
         layout.set_in_postgres(disk.as_ref(), true)?;
-        bulk.come_back().await?;
+        bulk.activate().await?;
         Ok(copied)
     };
-    let brought: Result<_, ConversionError> = brought.await;
+    let imported: Result<_, ConversionError> = imported.await;
     // Close only now. A filer that started between the steps could change rows that were already copied.
     let closed = files.close().await;
-    let copied = brought?;
+    let copied = imported?;
     closed?;
     Ok(Some(copied))
 }
 
-/// Compares the local rows with those in the database. With `copies`, first writes them to the database.
+/// Compares the local rows with those in the database. With `writes`, first writes them to the database.
 async fn compare(
-    files: &Files,
+    files: &LocalStore,
     bulk: &Arc<Bulk>,
-    copies: bool,
+    writes: bool,
     progress: Progress,
-) -> Result<Content, ConversionError> {
+) -> Result<RowsSummary, ConversionError> {
     let bulk = bulk.clone();
     let compare = move |rows: &dyn Rows| -> Result<_, Refusal> {
-        let mut write = |some: Rowed| if copies { bulk.write(some) } else { Ok(()) };
-        let here = all(rows, &|rows| progress(Step::Copied(rows)), &mut write)?;
-        let there = all(&bulk.rows(), &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?;
-        Ok((here, there))
+        let mut write = |batch: RowBatch| if writes { bulk.write(batch) } else { Ok(()) };
+        let local = scan_all(rows, &|rows| progress(Step::Copied(rows)), &mut write)?;
+        let remote = scan_all(&bulk.rows(), &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?;
+        Ok((local, remote))
     };
-    let (here, there) = files.reader.query(Effort::Large, compare).await.map_err(ConversionError::Copy)?;
-    if here == there { Ok(here) } else { Err(ConversionError::Different) }
+    let (local, remote) = files.reader.query(Effort::Large, compare).await.map_err(ConversionError::Copy)?;
+    if local == remote { Ok(local) } else { Err(ConversionError::Different) }
 }
 
 /// Exports the database's metadata to new files in `config.dir`. Files left from before an earlier import are
@@ -205,31 +218,32 @@ pub async fn from_postgres(
     disk: SharedDisk,
     database: &Address,
     progress: Progress,
-) -> Result<Option<Content>, ConversionError> {
-    let io = |source| LayoutError::Io { what: "create", path: config.dir.clone(), source };
+) -> Result<Option<RowsSummary>, ConversionError> {
+    let io = |source| LayoutError::Io { operation: "create", path: config.dir.clone(), source };
     disk.create_dir_all(&config.dir).map_err(io)?;
-    let layout = Layout::at(&config.dir);
-    let said = says(&layout, disk.as_ref())?;
+    let layout = Layout::new(&config.dir);
+    let dir_state = read_dir_state(&layout, disk.as_ref())?;
     let bulk = Arc::new(Bulk::begin(database, config.cluster).await?);
-    let next = plan::out_of_database(said, bulk.holds()).map_err(|why| why.into_error(&config.dir))?;
-    if next == Next::Done {
+    let next =
+        plan::out_of_database(dir_state, bulk.state()).map_err(|blocker| blocker.into_error(&config.dir))?;
+    if next == NextStep::Done {
         return Ok(None);
     }
-    if next != Next::Finish {
+    if next != NextStep::Finish {
         // Keep the directory inactive until the copy is complete.
         layout.set_in_postgres(disk.as_ref(), true)?;
-        layout.set_aside(disk.as_ref())?;
+        layout.archive_local_state(disk.as_ref())?;
     }
-    let files = Files::open(config, disk.clone(), next != Next::Finish).await?;
-    let filled = match next {
-        Next::Finish => compare(&files, &bulk, false, progress).await,
+    let files = LocalStore::open(config, disk.clone(), next != NextStep::Finish).await?;
+    let exported = match next {
+        NextStep::Finish => compare(&files, &bulk, false, progress).await,
         _ => fill(&files, &bulk, progress).await,
     };
     let closed = files.close().await;
-    let copied = filled?;
+    let copied = exported?;
     closed?;
-    if next != Next::Finish {
-        layout.set_moved(disk.as_ref(), bulk.leave().await?)?;
+    if next != NextStep::Finish {
+        layout.set_moved(disk.as_ref(), bulk.deactivate().await?)?;
     }
     // Deactivate the database first. Two active copies would diverge.
     bulk.commit().await?;
@@ -238,22 +252,26 @@ pub async fn from_postgres(
 }
 
 /// Loads all rows of the database through the new log, then reads them back to verify them.
-async fn fill(files: &Files, bulk: &Arc<Bulk>, progress: Progress) -> Result<Content, ConversionError> {
-    let (reading, group, runtime, told) =
+async fn fill(
+    files: &LocalStore,
+    bulk: &Arc<Bulk>,
+    progress: Progress,
+) -> Result<RowsSummary, ConversionError> {
+    let (reading, group, runtime, report) =
         (bulk.clone(), files.group.clone(), Handle::current(), progress.clone());
     let copying = tokio::task::spawn_blocking(move || {
-        all(&reading.rows(), &|rows| told(Step::Copied(rows)), &mut |some| {
-            let rows = some.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+        scan_all(&reading.rows(), &|rows| report(Step::Copied(rows)), &mut |batch| {
+            let rows = batch.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
             let load = encode(&Proposal { wall_ms: 0, op: Op::Load { rows } });
             let loaded = runtime.block_on(group.propose(load));
             loaded.map(drop).map_err(|error| RowsError::Engine(error.into()))
         })
     });
-    let copied = copying.await.map_err(|error| ConversionError::Log(error.to_string()))?;
+    let copied = copying.await.map_err(|error| ConversionError::Backend(error.to_string()))?;
     let copied = copied.map_err(|error| ConversionError::Copy(to_failure(error.into())))?;
-    let look = move |rows: &dyn Rows| -> Result<_, Refusal> {
-        Ok(all(rows, &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?)
+    let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
+        Ok(scan_all(rows, &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?)
     };
-    let found = files.reader.query(Effort::Large, look).await.map_err(ConversionError::Copy)?;
+    let found = files.reader.query(Effort::Large, query).await.map_err(ConversionError::Copy)?;
     if found == copied { Ok(copied) } else { Err(ConversionError::Different) }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hay_client::filer::{Merging, Reconciling};
-use hay_common::audit::Action as Deed;
+use hay_common::audit::Action as AuditAction;
 use hay_common::clock::SharedClock;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
@@ -14,7 +14,7 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
-use hay_namespace::apply::{Applied, Refusal};
+use hay_namespace::apply::{OpResult, Refusal};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{
     Action, Caller, Change, ClientCommand, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
@@ -22,74 +22,76 @@ use hay_namespace::command::{
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::limits::SESSION_TTL;
-use hay_namespace::permissions::query::tree_named;
-use hay_namespace::query::{self, Checked, Coming, ListQuery, Sums, WantedChunks, WhoIs};
+use hay_namespace::permissions::query::resolve_tree;
+use hay_namespace::query::{self, ChunkRange, ClusterTotals, ContentHint, ListQuery, PutCheck, TokenInfo};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::{Rows, RowsError};
+use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
-use hay_namespace::staging::may_put;
-use hay_namespace::tenants::query::{KeyInfo, TenantInfo, WhichTenants, tenant_keys, tenants};
-use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, Uploading};
+use hay_namespace::staging::authorize_put;
+use hay_namespace::tenants::query::{KeyInfo, TenantInfo, TenantSelector, tenant_keys, tenants};
+use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::audit::Auditing;
-use super::backup::Source;
-use super::collector::Collecting;
-use super::log::{Log, Reader};
-use super::packer::Stage;
-use super::quiet::Quiet;
-use super::reconciler::Reach;
-use super::shares::refused;
-use super::space::Reserve;
-use super::turns::{Turn, Turns};
+use super::audit::state::AuditState;
+use super::backend::{Backend, Reader};
+use super::backup_export::BackupExport;
+use super::feed_waiters::FeedWaiters;
+use super::free_space::FreeSpaceReserve;
+use super::gc_status::GcStatus;
+use super::staging::Staging;
+use super::tenant_locks::{TenantGuard, TenantLocks};
+use super::volume_clients::VolumeClients;
 use crate::store::{Effort, to_failure};
 
 /// State shared by the request handlers and the background jobs.
 pub(crate) struct Core {
-    pub group: Log,
+    pub backend: Backend,
     pub reader: Reader,
     pub clock: SharedClock,
     pub random: SharedRandom,
-    pub reserve: Reserve,
+    pub reserve: FreeSpaceReserve,
     /// True once this filer has advanced the log time as the current leader.
     pub ticked: AtomicBool,
     /// Wakes the drainer when there may be references to release.
-    pub to_drain: Notify,
+    pub drain_wakeup: Notify,
     /// Status of the garbage collector.
-    pub collecting: Mutex<Collecting>,
+    pub gc_status: Mutex<GcStatus>,
     /// Status of the deduplication job.
-    pub merging: Mutex<Merging>,
+    pub merge_status: Mutex<Merging>,
     /// Totals of the consistency checks between volumes and metadata.
-    pub reconciling: Mutex<Reconciling>,
+    pub check_totals: Mutex<Reconciling>,
     /// Wakes the job that moves the rows of pending renames.
-    pub to_carry: Notify,
+    pub rename_wakeup: Notify,
     /// Serializes each tenant's directory renames.
-    pub renames: Turns,
+    pub rename_locks: TenantLocks,
     /// The highest state-machine version that this filer supports.
     pub state_version: u8,
-    /// The active state-machine version when it was last read. See [`Core::does_since`].
-    pub agreed: AtomicU8,
+    /// The active state-machine version when it was last read. See [`Core::is_version_active`].
+    pub active_version_cache: AtomicU8,
     /// Retention of change-feed records.
     pub changes_kept: Duration,
     /// See [`super::FilerConfig::dedup_across_tenants`].
     pub dedup_across_tenants: bool,
-    pub auditing: Auditing,
+    pub audit_state: AuditState,
     /// Retention of daily usage records.
     pub usage_kept: Duration,
     /// Caught-up change-feed cursors of waiting clients.
-    pub quiet: Quiet,
+    pub feed_waiters: FeedWaiters,
     /// The backup whose export file is on this filer.
-    pub backup: Mutex<Option<Source>>,
+    pub backup: Mutex<Option<BackupExport>>,
+    /// Wakes the job that exports backups.
+    pub backup_wakeup: Notify,
     /// Clients for the volume servers, used by background jobs and checks.
-    pub reach: Mutex<Reach>,
+    pub volume_clients: Mutex<VolumeClients>,
     /// Controls whether small contents may be staged.
-    pub stage: Stage,
+    pub staging: Staging,
 }
 
 /// A client command as received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sent {
+pub struct AddressedCommand {
     pub command: ClientCommand,
     /// The addressed tree, as in [`Caller::tree`].
     pub tree: Option<TenantId>,
@@ -101,16 +103,16 @@ pub struct ResolveItem {
     pub caller: Caller,
     pub path: String,
     /// The chunks to return with the entry.
-    pub chunks: WantedChunks,
+    pub chunks: ChunkRange,
     /// The name or id of a tenant whose tree to use instead of the caller's.
     pub tenant: Option<String>,
 }
 
 impl ResolveItem {
     /// Returns the entry, its chunks, and the named tenant if it is not the caller's own.
-    fn resolve(&self, rows: &dyn Rows) -> Applied<Found> {
+    fn resolve(&self, rows: &dyn Rows) -> OpResult<Found> {
         let tree = match &self.tenant {
-            Some(name) => tree_named(rows, &self.caller.token, name)?,
+            Some(name) => resolve_tree(rows, &self.caller.token, name)?,
             None => self.caller.tree,
         };
         let caller = Caller { tree, ..self.caller };
@@ -121,8 +123,8 @@ impl ResolveItem {
 
 /// Converts the result of one batch item. Only a cache miss fails the whole batch, which is then rerun on a
 /// blocking thread.
-fn of_item<T>(answer: Applied<T>) -> Applied<Result<T, Failure>> {
-    match answer {
+fn item_result<T>(result: OpResult<T>) -> OpResult<Result<T, Failure>> {
+    match result {
         Err(Refusal::Rows(RowsError::NotCached)) => Err(Refusal::Rows(RowsError::NotCached)),
         other => Ok(other.map_err(to_failure)),
     }
@@ -135,28 +137,28 @@ type Found = (EntryInfo, Vec<LocatedChunk>, Option<TenantId>);
 
 /// The result of `begin`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Begun {
+pub enum BeginOutcome {
     /// The gateway must send the bytes. If a wrapped secret is included, the tenant has an encrypted copy,
     /// and the bytes are not needed if the gateway can unwrap that secret.
-    Go(Checked, Option<WrappedKey>),
+    SendBytes(PutCheck, Option<WrappedKey>),
     /// The put is committed.
-    Done(Checked, Answer),
+    Done(PutCheck, Answer),
 }
 
-pub(super) fn unexpected() -> Failure {
-    Failure::new(ErrorCode::Internal, "the log gave the reply of another command")
+pub(super) fn unexpected_reply() -> Failure {
+    Failure::new(ErrorCode::Internal, "the state machine returned a reply of an unexpected type")
 }
 
 /// Returns the state-machine version that introduced `action`, or `None` if it has always existed.
-fn since(action: &Action) -> Option<u8> {
+fn required_version(action: &Action) -> Option<u8> {
     match action {
-        Action::Permit(_) => Some(PERMISSIONS_SINCE),
-        Action::Sharing(wanted) => Some(wanted.change.since()),
-        Action::Administer(wanted) => Some(wanted.change.since()),
+        Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
+        Action::Sharing(request) => Some(request.change.since()),
+        Action::Administer(request) => Some(request.change.since()),
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
-        Action::DeleteRest(..) => Some(DELETE_REST_SINCE),
+        Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
         _ => None,
     }
 }
@@ -164,27 +166,27 @@ fn since(action: &Action) -> Option<u8> {
 impl Core {
     /// Applies a command durably.
     pub async fn propose(&self, op: Op) -> Result<Reply, Failure> {
-        self.group.propose(Proposal { wall_ms: self.clock.wall_ms(), op }).await
+        self.backend.propose(Proposal { wall_ms: self.clock.wall_ms(), op }).await
     }
 
     /// Applies a client command to the caller's own tree or to the one that it names.
-    pub async fn commit(&self, sent: Sent) -> Result<Answer, Failure> {
-        if sent.command.action.grows() {
+    pub async fn commit(&self, addressed: AddressedCommand) -> Result<Answer, Failure> {
+        if addressed.command.action.grows() {
             self.reserve.check()?;
         }
         // Rarely needed futures are boxed, because they would enlarge this future, which is copied when
         // moved.
-        if let Some(since) = since(&sent.command.action) {
-            Box::pin(self.have_agreed_on(since)).await?;
+        if let Some(version) = required_version(&addressed.command.action) {
+            Box::pin(self.require_version(version)).await?;
         }
-        let is_of_encryption = matches!(&sent.command.action, Action::Administer(wanted) if matches!(wanted.change, Change::Encryption(_)));
-        if is_of_encryption {
+        let changes_encryption = matches!(&addressed.command.action, Action::Administer(request) if matches!(request.change, Change::Encryption(_)));
+        if changes_encryption {
             // From now on, staged plaintext is checked against the encryption policy.
-            self.stage.note_encryption(true);
+            self.staging.set_encrypting(true);
         }
-        let Sent { command, tree } = match sent.command.action {
-            Action::PutStaged(_) => self.let_in(sent).await?,
-            _ => sent,
+        let AddressedCommand { command, tree } = match addressed.command.action {
+            Action::PutStaged(_) => self.admit_staged(addressed).await?,
+            _ => addressed,
         };
         let is_staged = matches!(command.action, Action::PutStaged(_));
         // A put, a delete or an abandoned upload may leave a manifest that no entry uses.
@@ -193,14 +195,14 @@ impl Core {
             Action::AddReferences(_)
                 | Action::MakeDirectory(_)
                 | Action::ReportDamaged { .. }
-                | Action::Upload(Uploading::Begin(_) | Uploading::Take(_))
+                | Action::Upload(UploadOp::Begin(_) | UploadOp::AddChunks(_))
         );
         let is_rename = matches!(command.action, Action::Rename(_));
-        let is_told =
-            matches!(command.action, Action::Sharing(_) | Action::Administer(_) | Action::Permit(_));
-        let by = is_told.then_some(command.token);
-        let _turn = match is_rename {
-            true => Box::pin(self.turn_of(&command, tree)).await?,
+        let is_audited =
+            matches!(command.action, Action::Sharing(_) | Action::Administer(_) | Action::SetPermission(_));
+        let by = is_audited.then_some(command.token);
+        let _rename_guard = match is_rename {
+            true => Box::pin(self.lock_renames(&command, tree)).await?,
             false => None,
         };
         let op = match tree {
@@ -209,51 +211,54 @@ impl Core {
         };
         let op = match by {
             Some(by) => Box::pin(self.audited(by, op)).await?,
-            None if self.may_count_on_others(&op) => Box::pin(self.across_tenants(op)).await?,
+            None if self.may_reuse_other_tenants(&op) => Box::pin(self.allow_cross_tenant_dedup(op)).await?,
             None => op,
         };
         let reply = self.propose(op).await?;
-        if is_of_encryption {
+        if changes_encryption {
             // Set the flag again: the packer may have read the policy before the command took effect.
-            self.stage.note_encryption(true);
+            self.staging.set_encrypting(true);
         }
         if is_rename {
-            self.to_carry.notify_one();
+            self.rename_wakeup.notify_one();
         }
         if may_drain {
-            self.to_drain.notify_one();
+            self.drain_wakeup.notify_one();
         }
         match reply {
             Reply::Client(answer) => {
                 if is_staged {
-                    self.stage.note(&answer);
+                    self.staging.disable_if_declined(&answer);
                 }
-                answer.and_then(refused)
+                answer.and_then(wrong_password_to_error)
             }
-            _ => Err(unexpected()),
+            _ => Err(unexpected_reply()),
         }
     }
 
     /// Serializes a tenant's directory renames. Each can cost as much as a thousand other commands, all of
     /// which wait for it.
-    async fn turn_of(
+    async fn lock_renames(
         &self,
         command: &ClientCommand,
         tree: Option<TenantId>,
-    ) -> Result<Option<Turn>, Failure> {
+    ) -> Result<Option<TenantGuard>, Failure> {
         if !matches!(&command.action, Action::Rename(rename) if rename.from.ends_with('/')) {
             return Ok(None);
         }
         let caller = Caller { token: command.token, tree };
-        match self.reader.query(Effort::Small, move |rows| may_put(rows, caller)).await {
-            Ok(tenant) => self.renames.take(tenant).await.map(Some),
+        match self.reader.query(Effort::Small, move |rows| authorize_put(rows, caller)).await {
+            Ok(tenant) => self.rename_locks.acquire(tenant).await.map(Some),
             // The command itself will report the error, or this filer's state is stale.
             Err(_) => Ok(None),
         }
     }
 
     /// Applies commands concurrently.
-    pub async fn commit_all(&self, mut commands: Vec<Result<Sent, Failure>>) -> Vec<Result<Answer, Failure>> {
+    pub async fn commit_all(
+        &self,
+        mut commands: Vec<Result<AddressedCommand, Failure>>,
+    ) -> Vec<Result<Answer, Failure>> {
         let commit = async |command: Result<_, _>| self.commit(command?).await;
         match commands.pop() {
             // Fast path for the usual batch of one, which avoids the overhead of `join_all`.
@@ -266,41 +271,47 @@ impl Core {
     pub async fn begin(
         &self,
         caller: Caller,
-        wanted: PutFile,
+        request: PutFile,
         (known, size): (Option<NewContent>, Option<u64>),
-        numbered: Option<(SessionId, u64)>,
-    ) -> Result<Begun, Failure> {
-        self.group.read_barrier().await?;
-        let put = Arc::new(wanted);
+        sequenced: Option<(SessionId, u64)>,
+    ) -> Result<BeginOutcome, Failure> {
+        self.backend.read_barrier().await?;
+        let put = Arc::new(request);
         let checked = {
             let put = put.clone();
             self.reader
                 .query(Effort::Small, move |rows| {
-                    query::check_put(rows, caller, &put, Coming { known: known.as_ref(), size }, numbered)
+                    query::check_put(
+                        rows,
+                        caller,
+                        &put,
+                        ContentHint { known: known.as_ref(), size },
+                        sequenced,
+                    )
                 })
                 .await
         };
-        self.auditing.note_in(caller, (Attempt::WRITE, &put.path), &checked);
+        self.audit_state.count_denial_in(caller, (Attempt::WRITE, &put.path), &checked);
         let checked = checked?;
-        if let Some(answer) = checked.answered {
-            self.group.settled().await?;
-            return Ok(Begun::Done(checked, answer));
+        if let Some(answer) = checked.stored_answer {
+            self.backend.wait_durable().await?;
+            return Ok(BeginOutcome::Done(checked, answer));
         }
         self.reserve.check()?;
-        let needs_no_bytes = checked.needs_no_bytes || self.is_there(caller, known).await?;
-        let (true, Some((session, sequence)), Some(content)) = (needs_no_bytes, numbered, known) else {
-            return Ok(Begun::Go(checked, None));
+        let needs_no_upload = checked.needs_no_upload || self.other_tenant_has(caller, known).await?;
+        let (true, Some((session, sequence)), Some(content)) = (needs_no_upload, sequenced, known) else {
+            return Ok(BeginOutcome::SendBytes(checked, None));
         };
         if let Some(opener) = self.opener(caller, content).await? {
-            return Ok(Begun::Go(checked, Some(opener)));
+            return Ok(BeginOutcome::SendBytes(checked, Some(opener)));
         }
         let action = Action::PutFile(PutFile { content, ..PutFile::clone(&put) });
         let command = ClientCommand { token: caller.token, session, sequence, action };
-        match self.commit(Sent { command, tree: caller.tree }).await {
-            Ok(answer) => Ok(Begun::Done(checked, answer)),
+        match self.commit(AddressedCommand { command, tree: caller.tree }).await {
+            Ok(answer) => Ok(BeginOutcome::Done(checked, answer)),
             // The copy disappeared in the meantime, so the bytes are needed after all. No reply was stored
             // for the sequence number.
-            Err(failure) if failure.code == ErrorCode::CopyGone => Ok(Begun::Go(checked, None)),
+            Err(failure) if failure.code == ErrorCode::CopyGone => Ok(BeginOutcome::SendBytes(checked, None)),
             Err(failure) => Err(failure),
         }
     }
@@ -310,27 +321,27 @@ impl Core {
         &self,
         items: Vec<Result<ResolveItem, Failure>>,
     ) -> Result<Vec<Resolved>, Failure> {
-        within_batch(items.len())?;
-        self.group.read_barrier().await?;
+        check_batch_size(items.len())?;
+        self.backend.read_barrier().await?;
         let items = Arc::new(items);
-        let asked = items.clone();
+        let requests = items.clone();
         let resolved: Vec<Resolved> = self
             .reader
             .query(Effort::Small, move |rows| {
                 let resolve = |item: &Result<ResolveItem, Failure>| match item {
-                    Ok(item) => of_item(item.resolve(rows)),
+                    Ok(item) => item_result(item.resolve(rows)),
                     Err(failure) => Ok(Err(failure.clone())),
                 };
                 items.iter().map(resolve).collect()
             })
             .await?;
-        for (item, resolved) in asked.iter().zip(&resolved) {
+        for (item, resolved) in requests.iter().zip(&resolved) {
             if let (Ok(item), Err(failure)) = (item, resolved) {
                 let at = (item.tenant.as_deref(), item.path.as_str());
-                Box::pin(self.note_lookup(item.caller, Attempt::READ, at, failure)).await;
+                Box::pin(self.count_denied_lookup(item.caller, Attempt::READ, at, failure)).await;
             }
         }
-        self.tell_reads(&asked, &resolved).await?;
+        self.record_reads(&requests, &resolved).await?;
         Ok(resolved)
     }
 
@@ -340,23 +351,23 @@ impl Core {
         &self,
         token: TokenHash,
         (wants, managers): (Option<&str>, bool),
-    ) -> Result<WhoIs, Failure> {
-        self.group.read_barrier().await?;
+    ) -> Result<TokenInfo, Failure> {
+        self.backend.read_barrier().await?;
         let who = self.reader.query(Effort::Small, move |rows| query::whoami(rows, &token)).await;
         let who = who.and_then(|who| match wants {
             Some(_) if managers && who.principal.manages(who.principal.tenant) => Ok(who),
             Some(_) if managers => {
-                let text = "only the cluster's administrator, and users who manage the tenant, may do this";
+                let text = "this operation requires a cluster administrator or a manager of the tenant";
                 Err(Failure::new(ErrorCode::Forbidden, text))
             }
             Some(_) if !who.principal.administrator => {
-                let text = "only the cluster's administrator may do this";
+                let text = "this operation requires a cluster administrator";
                 Err(Failure::new(ErrorCode::Forbidden, text))
             }
             _ => Ok(who),
         });
-        let action = if wants.is_some() { Deed::Administer } else { Deed::Read };
-        self.auditing.note(token, (action, wants.unwrap_or_default()), &who);
+        let action = if wants.is_some() { AuditAction::Administer } else { AuditAction::Read };
+        self.audit_state.count_denial(token, (action, wants.unwrap_or_default()), &who);
         who
     }
 
@@ -364,12 +375,12 @@ impl Core {
     pub async fn tenants(
         &self,
         token: TokenHash,
-        which: WhichTenants,
+        selector: TenantSelector,
     ) -> Result<(Vec<TenantInfo>, bool), Failure> {
-        self.group.read_barrier().await?;
-        let effort = if which == WhichTenants::Own { Effort::Small } else { Effort::Large };
-        let found = self.reader.query(effort, move |rows| tenants(rows, &token, &which)).await;
-        self.auditing.note(token, (Deed::Administer, ""), &found);
+        self.backend.read_barrier().await?;
+        let effort = if selector == TenantSelector::Own { Effort::Small } else { Effort::Large };
+        let found = self.reader.query(effort, move |rows| tenants(rows, &token, &selector)).await;
+        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
         found
     }
 
@@ -379,10 +390,10 @@ impl Core {
         token: TokenHash,
         (tenant, after, limit): (TenantId, String, usize),
     ) -> Result<(Vec<KeyInfo>, bool), Failure> {
-        self.group.read_barrier().await?;
+        self.backend.read_barrier().await?;
         let keys = move |rows: &dyn Rows| tenant_keys(rows, &token, tenant, &after, limit);
         let found = self.reader.query(Effort::Large, keys).await;
-        self.auditing.note(token, (Deed::Administer, ""), &found);
+        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
         found
     }
 
@@ -394,20 +405,20 @@ impl Core {
         first_number: u32,
         count: u32,
     ) -> Result<Vec<LocatedChunk>, Failure> {
-        self.group.read_barrier().await?;
+        self.backend.read_barrier().await?;
         let read = move |rows: &dyn Rows| query::read_manifest(rows, caller, id, first_number, count);
         self.reader.query(Effort::Small, read).await
     }
 
     /// Returns a page of a listing, and whether there are more entries.
-    pub async fn list(&self, caller: Caller, wanted: ListQuery) -> Result<(Vec<EntryInfo>, bool), Failure> {
-        self.group.read_barrier().await?;
-        let small = (1..=LIST_PAGE_INLINE_MAX).contains(&wanted.limit);
+    pub async fn list(&self, caller: Caller, request: ListQuery) -> Result<(Vec<EntryInfo>, bool), Failure> {
+        self.backend.read_barrier().await?;
+        let small = (1..=LIST_PAGE_INLINE_MAX).contains(&request.limit);
         let effort = if small { Effort::Small } else { Effort::Large };
-        let path = wanted.directory.clone();
-        let found = self.reader.query(effort, move |rows| query::list(rows, caller, &wanted)).await;
+        let path = request.directory.clone();
+        let found = self.reader.query(effort, move |rows| query::list(rows, caller, &request)).await;
         if let Err(failure) = &found {
-            self.note_lookup(caller, Attempt::READ, (None, &path), failure).await;
+            self.count_denied_lookup(caller, Attempt::READ, (None, &path), failure).await;
         }
         found
     }
@@ -421,23 +432,34 @@ impl Core {
                 let ttl_max = SESSION_TTL.as_millis() as u64;
                 Ok(opened.expires_ms.saturating_sub(opened.log_ms).min(ttl_max))
             }
-            _ => Err(unexpected()),
+            _ => Err(unexpected_reply()),
         }
     }
 
     /// Returns totals over all tenants.
-    pub async fn sums(&self) -> Result<Sums, Failure> {
-        self.reader.query(Effort::Large, |rows| query::sums(rows).map_err(Refusal::from)).await
+    pub async fn totals(&self) -> Result<ClusterTotals, Failure> {
+        self.reader.query(Effort::Large, |rows| query::cluster_totals(rows).map_err(Refusal::from)).await
     }
 }
 
 /// Rejects a batch with too many items.
-pub(crate) fn within_batch(items: usize) -> Result<(), Failure> {
+pub(crate) fn check_batch_size(items: usize) -> Result<(), Failure> {
     if items > RPC_BATCH_ITEMS_MAX {
         return Err(Failure::new(
             ErrorCode::InvalidArgument,
-            format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items, not {items}"),
+            format!("batch of {items} items exceeds the limit of {RPC_BATCH_ITEMS_MAX}"),
         ));
     }
     Ok(())
+}
+
+/// Converts a wrong-password reply to an error. The command itself succeeds, so that the attempt is counted.
+fn wrong_password_to_error(answer: Answer) -> Result<Answer, Failure> {
+    let Answer::Sharing(SharingAnswer::WrongPassword(attempts_left)) = answer else { return Ok(answer) };
+    let text = match attempts_left {
+        0 => "wrong password, and the share reference allows no more attempts; ask its owner for a new one"
+            .to_owned(),
+        attempts_left => format!("wrong password for this share reference; attempts left: {attempts_left}"),
+    };
+    Err(Failure::new(ErrorCode::Forbidden, text))
 }

@@ -1,50 +1,50 @@
 //! Queries about encryption at rest, and the key maintenance that gateways perform.
 
-use hay_common::audit::Action as Deed;
+use hay_common::audit::Action as AuditAction;
 use hay_common::encryption::{SealWith, WrappedKey};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
-use hay_namespace::across::are_there;
 use hay_namespace::apply::Refusal;
 use hay_namespace::audit::Attempt;
 use hay_namespace::chunking::{self, ChunkingAtPath};
 use hay_namespace::command::{Caller, NewContent, Op, Reply, TokenHash};
+use hay_namespace::cross_tenant::contents_exist;
 use hay_namespace::encryption::query::{
-    self, Borrowed, ClusterEncryption, TreeEncryption, all_borrowed_from_the_gone, all_keys,
+    self, ClusterEncryption, SecretDependency, TreeEncryption, all_keys, retired_secret_dependencies,
 };
-use hay_namespace::encryption::{KeepKeys, SINCE};
-use hay_namespace::limits::KEYS_AT_ONCE;
-use hay_namespace::query::find_own;
-use hay_namespace::refused::{Coming, may_come};
+use hay_namespace::encryption::{KeyMaintenance, SINCE};
+use hay_namespace::limits::KEY_MAINTENANCE_BATCH_MAX;
+use hay_namespace::query::contents_owned;
+use hay_namespace::refused::{IncomingBytes, check_incoming};
 use hay_namespace::rows::Rows;
-use hay_namespace::schema::encryption::Said;
+use hay_namespace::schema::encryption::EncryptionPolicy;
 use hay_namespace::staging::PutStaged;
 
-use super::core::{Core, unexpected, within_batch};
+use super::core::{Core, check_batch_size, unexpected_reply};
 use crate::store::Effort;
 
 /// The keys that a gateway asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeysWanted {
+pub enum KeysQuery {
     Nothing,
     /// A page of all secrets, after this cursor.
     All(Vec<u8>),
     /// A page of the contents that tenants still read with the secrets of deleted tenants, after this cursor.
-    Borrowed(Vec<u8>),
+    SecretDependency(Vec<u8>),
 }
 
 /// A page of secrets or contents for key maintenance.
 #[derive(Debug, Default)]
-pub struct KeysFound {
+pub struct KeysPage {
     pub keys: Vec<WrappedKey>,
-    pub borrowed: Vec<Borrowed>,
+    pub borrowed: Vec<SecretDependency>,
     /// The cursor of the next page.
     pub next: Option<Vec<u8>>,
 }
 
 /// Which of some contents a tenant already has.
 #[derive(Debug)]
-pub struct Owned {
+pub struct OwnedContents {
     /// For each content, true if the tenant has it with the required encryption.
     pub owned: Vec<bool>,
     /// How the missing contents must be encrypted.
@@ -60,24 +60,27 @@ impl Core {
         &self,
         caller: Caller,
         hashes: Vec<ContentHash>,
-        (path, coming): (Option<String>, Option<Coming>),
-    ) -> Result<Owned, Failure> {
-        within_batch(hashes.len())?;
-        self.group.read_barrier().await?;
-        let of_others = self.dedup_across_tenants;
-        let look = move |rows: &dyn Rows| -> Result<_, Refusal> {
+        (path, coming): (Option<String>, Option<IncomingBytes>),
+    ) -> Result<OwnedContents, Failure> {
+        check_batch_size(hashes.len())?;
+        self.backend.read_barrier().await?;
+        let across_tenants = self.dedup_across_tenants;
+        let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
             if let Some(coming) = coming {
-                may_come(rows, caller, path.as_deref(), coming)?;
+                check_incoming(rows, caller, path.as_deref(), coming)?;
             }
-            let found =
-                if of_others { are_there(rows, caller, &hashes) } else { find_own(rows, caller, &hashes) };
+            let found = if across_tenants {
+                contents_exist(rows, caller, &hashes)
+            } else {
+                find_own(rows, caller, &hashes)
+            };
             let found = hashes.iter().copied().zip(found?).collect();
-            let (owned, seal) = query::sift(rows, caller, path.as_deref(), found)?;
-            let counted = hashes.iter().zip(&owned).filter(|(_, is_there)| coming.is_some() && **is_there);
-            let openers = query::openers(rows, caller, counted.map(|(hash, _)| *hash))?;
-            Ok(Owned { owned, seal, openers })
+            let (owned, seal) = query::filter_by_encryption(rows, caller, path.as_deref(), found)?;
+            let relied_on = hashes.iter().zip(&owned).filter(|(_, is_owned)| coming.is_some() && **is_owned);
+            let openers = query::required_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
+            Ok(OwnedContents { owned, seal, openers })
         };
-        self.reader.query(Effort::Small, look).await
+        self.reader.query(Effort::Small, query).await
     }
 
     /// Returns the wrapped secret of the copy that a put without bytes would rely on. Only a gateway can
@@ -88,19 +91,19 @@ impl Core {
         caller: Caller,
         content: NewContent,
     ) -> Result<Option<WrappedKey>, Failure> {
-        let NewContent::Chunk(wanted) = content else { return Ok(None) };
-        let look = move |rows: &dyn Rows| query::openers(rows, caller, [wanted.chunk.hash]);
-        Ok(self.reader.query(Effort::Small, look).await?.pop())
+        let NewContent::Chunk(request) = content else { return Ok(None) };
+        let query = move |rows: &dyn Rows| query::required_secrets(rows, caller, [request.chunk.hash]);
+        Ok(self.reader.query(Effort::Small, query).await?.pop())
     }
 
     /// Returns true if a staged put is encrypted as its path requires. Other bytes must never enter the log.
-    pub(super) async fn is_secret_enough(&self, caller: Caller, put: &PutStaged) -> bool {
-        if !self.stage.is_encrypting() {
+    pub(super) async fn meets_encryption_policy(&self, caller: Caller, put: &PutStaged) -> bool {
+        if !self.staging.is_encrypting() {
             return true;
         }
         let (path, codec) = (put.file.path.clone(), put.codec);
-        let look = move |rows: &dyn Rows| query::may_come(rows, caller, &path, codec);
-        self.reader.query(Effort::Small, look).await == Ok(true)
+        let query = move |rows: &dyn Rows| query::satisfies_policy(rows, caller, &path, codec);
+        self.reader.query(Effort::Small, query).await == Ok(true)
     }
 
     /// Returns the encryption policy in effect at `path`, and all such policies of its tree.
@@ -108,61 +111,62 @@ impl Core {
         &self,
         caller: Caller,
         path: String,
-    ) -> Result<(Option<Said>, TreeEncryption), Failure> {
-        self.group.read_barrier().await?;
-        let look = move |rows: &dyn Rows| query::at_path(rows, caller, &path);
-        let found = self.reader.query(Effort::Small, look).await;
-        self.auditing.note_in(caller, (Attempt::ADMINISTER, ""), &found);
+    ) -> Result<(Option<EncryptionPolicy>, TreeEncryption), Failure> {
+        self.backend.read_barrier().await?;
+        let query = move |rows: &dyn Rows| query::at_path(rows, caller, &path);
+        let found = self.reader.query(Effort::Small, query).await;
+        self.audit_state.count_denial_in(caller, (Attempt::ADMINISTER, ""), &found);
         found
     }
 
     /// Returns the chunking policy in effect at `path`, and all such policies of its tree.
     pub async fn chunking(&self, caller: Caller, path: String) -> Result<ChunkingAtPath, Failure> {
-        self.group.read_barrier().await?;
-        let look = move |rows: &dyn Rows| chunking::at_path(rows, caller, &path);
-        let found = self.reader.query(Effort::Small, look).await;
-        self.auditing.note_in(caller, (Attempt::ADMINISTER, ""), &found);
+        self.backend.read_barrier().await?;
+        let query = move |rows: &dyn Rows| chunking::at_path(rows, caller, &path);
+        let found = self.reader.query(Effort::Small, query).await;
+        self.audit_state.count_denial_in(caller, (Attempt::ADMINISTER, ""), &found);
         found
     }
 
     /// Returns the encryption status of the cluster.
     pub async fn cluster_encryption(&self, token: TokenHash) -> Result<ClusterEncryption, Failure> {
-        self.group.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| query::of_cluster(rows, &token)).await;
-        self.auditing.note(token, (Deed::Administer, ""), &found);
+        self.backend.read_barrier().await?;
+        let found =
+            self.reader.query(Effort::Large, move |rows| query::cluster_encryption(rows, &token)).await;
+        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
         found
     }
 
     /// Commits a gateway's key changes and returns the next page of work.
-    pub async fn keep_keys(&self, done: KeepKeys, wanted: KeysWanted) -> Result<KeysFound, Failure> {
-        let count = done.made.len() + done.reopened.len() + done.rewrapped.len();
-        if count > KEYS_AT_ONCE {
-            let text = format!("at most {KEYS_AT_ONCE} keys are taken at once, not {count}");
+    pub async fn keep_keys(&self, changes: KeyMaintenance, request: KeysQuery) -> Result<KeysPage, Failure> {
+        let count = changes.new_secrets.len() + changes.content_keys.len() + changes.rewrapped.len();
+        if count > KEY_MAINTENANCE_BATCH_MAX {
+            let text = format!("batch of {count} keys exceeds the limit of {KEY_MAINTENANCE_BATCH_MAX}");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if count > 0 {
-            self.have_agreed_on(SINCE).await?;
-            let Reply::Swept { .. } = self.propose(Op::KeepKeys(done)).await? else {
-                return Err(unexpected());
+            self.require_version(SINCE).await?;
+            let Reply::Progress { .. } = self.propose(Op::KeyMaintenance(changes)).await? else {
+                return Err(unexpected_reply());
             };
         }
-        if wanted == KeysWanted::Nothing {
-            return Ok(KeysFound::default());
+        if request == KeysQuery::Nothing {
+            return Ok(KeysPage::default());
         }
-        self.group.read_barrier().await?;
-        let look = move |rows: &dyn Rows| -> Result<KeysFound, Refusal> {
-            Ok(match &wanted {
-                KeysWanted::Nothing => KeysFound::default(),
-                KeysWanted::All(after) => {
+        self.backend.read_barrier().await?;
+        let query = move |rows: &dyn Rows| -> Result<KeysPage, Refusal> {
+            Ok(match &request {
+                KeysQuery::Nothing => KeysPage::default(),
+                KeysQuery::All(after) => {
                     let (keys, next) = all_keys(rows, after)?;
-                    KeysFound { keys, next, ..Default::default() }
+                    KeysPage { keys, next, ..Default::default() }
                 }
-                KeysWanted::Borrowed(after) => {
-                    let (borrowed, next) = all_borrowed_from_the_gone(rows, after)?;
-                    KeysFound { borrowed, next, ..Default::default() }
+                KeysQuery::Borrowed(after) => {
+                    let (borrowed, next) = retired_secret_dependencies(rows, after)?;
+                    KeysPage { borrowed, next, ..Default::default() }
                 }
             })
         };
-        self.reader.query(Effort::Large, look).await
+        self.reader.query(Effort::Large, query).await
     }
 }

@@ -4,11 +4,11 @@ use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
-use hay_namespace::links::place_of;
+use hay_namespace::links::resolve_write_target;
 use hay_namespace::permissions::Grantee;
-use hay_namespace::permissions::query::{GrantsPage, WhichGrants, check, list, open};
-use hay_namespace::spaces::mounted;
-use hay_namespace::spaces::query::{SpaceInfo, WhichSpaces, spaces};
+use hay_namespace::permissions::query::{GrantSelector, GrantsPage, check, list, open};
+use hay_namespace::shared_namespaces::mounted;
+use hay_namespace::shared_namespaces::query::{NamespaceInfo, NamespaceSelector, list_namespaces};
 use hay_permissions::Relation;
 
 use super::core::Core;
@@ -28,13 +28,13 @@ pub enum Asked {
         other: Option<Grantee>,
     },
     /// Lists grants.
-    List(WhichGrants),
+    List(GrantSelector),
     /// Resolves a path that passes through a link.
     Follow(String),
     /// Resolves a path that passes through the mount of a shared namespace.
     Mounted(String, Attempt),
     /// Lists shared namespaces.
-    Spaces(WhichSpaces),
+    Spaces(NamespaceSelector),
 }
 
 /// The reply to a permission query, with one variant per variant of `Asked`.
@@ -51,13 +51,13 @@ pub enum Told {
     /// The reply to [`Asked::Mounted`]: the target tree and path, if the path has a mount.
     Mounted(Option<(TenantId, String)>),
     /// The reply to [`Asked::Spaces`]: a page, and whether there are more.
-    Spaces((Vec<SpaceInfo>, bool)),
+    Spaces((Vec<NamespaceInfo>, bool)),
 }
 
 impl Core {
     /// Runs a permission query on one snapshot.
     pub async fn permissions(&self, caller: Caller, asked: Asked) -> Result<Told, Failure> {
-        self.group.read_barrier().await?;
+        self.backend.read_barrier().await?;
         let effort =
             if matches!(asked, Asked::List(_) | Asked::Spaces(_)) { Effort::Large } else { Effort::Small };
         let (attempt, tenant, path) = match &asked {
@@ -65,8 +65,8 @@ impl Core {
             Asked::Mounted(path, attempt) => (*attempt, None, path.clone()),
             Asked::Follow(path) => (Attempt::WRITE, None, path.clone()),
             Asked::Check { path, .. } => (Attempt::READ, None, path.clone()),
-            Asked::List(WhichGrants::At(path)) => (Attempt::ADMINISTER, None, path.clone()),
-            Asked::List(WhichGrants::All(_)) => (Attempt::ADMINISTER, None, String::new()),
+            Asked::List(GrantSelector::At(path)) => (Attempt::ADMINISTER, None, path.clone()),
+            Asked::List(GrantSelector::All(_)) => (Attempt::ADMINISTER, None, String::new()),
             Asked::Spaces(_) => (Attempt::READ, None, String::new()),
         };
         let told = self
@@ -78,14 +78,14 @@ impl Core {
                 }
                 Asked::List(which) => list(rows, caller, which).map(Told::List),
                 Asked::Mounted(path, _) => mounted(rows, caller, path).map(Told::Mounted),
-                Asked::Spaces(which) => spaces(rows, caller, which).map(Told::Spaces),
+                Asked::Spaces(which) => list_namespaces(rows, caller, which).map(Told::Spaces),
                 Asked::Follow(path) => {
-                    place_of(rows, caller, path).map(|(tree, path)| Told::Follow(tree, path))
+                    resolve_write_target(rows, caller, path).map(|(tree, path)| Told::Follow(tree, path))
                 }
             })
             .await;
         if let Err(failure) = &told {
-            self.note_lookup(caller, attempt, (tenant.as_deref(), &path), failure).await;
+            self.count_denied_lookup(caller, attempt, (tenant.as_deref(), &path), failure).await;
         }
         told
     }

@@ -8,50 +8,50 @@ use hay_namespace::rows::RowsError;
 use hay_namespace::schema::keys::{self, Key};
 use hay_namespace::schema::values::{BackupRow, RestoredRow, Row};
 
-use crate::postgres::{Address, Bulk, Holds, OpenError};
+use crate::postgres::{Address, Bulk, DatabaseState, OpenError};
 
 /// Returns the rows that mark the metadata as [restored](crate::store::restore) from a backup taken now,
 /// which is retained until an operator releases it. `since_ms` is the log time.
 ///
 /// - Later changes are lost and their numbers are reused, so change-feed clients must list their trees again.
 /// - Contents stored later are all that remains of that period, so no orphans are deleted.
-pub(super) fn begun_anew(
+pub(super) fn restore_marker_rows(
     since_ms: u64,
     random: &dyn Random,
     clock: &dyn Clock,
 ) -> (BackupId, Vec<(Key, Vec<u8>)>) {
     let backup = BackupId::from_random(random.u128());
-    let kept = BackupRow { since_ms, taken_ms: clock.wall_ms(), expires_ms: None };
+    let row = BackupRow { since_ms, taken_ms: clock.wall_ms(), expires_ms: None };
     let restored = RestoredRow { backup, incarnation: random.u128() };
-    (backup, vec![(keys::backup(backup), kept.encode()), (keys::restored(), restored.encode())])
+    (backup, vec![(keys::backup(backup), row.encode()), (keys::restored(), restored.encode())])
 }
 
-fn unusable(error: RowsError) -> OpenError {
+fn database_error(error: RowsError) -> OpenError {
     let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
     OpenError::Database(format!("{error}{}", source.unwrap_or_default()))
 }
 
 /// Marks a database as restored from a dump, and returns the id of the backup that is retained from then on.
 /// Call this after every restore and before any filer starts, because a dump cannot record its own restore.
-pub async fn note_restored(
+pub async fn mark_restored(
     database: &Address,
     cluster: ClusterId,
     (random, clock): (SharedRandom, SharedClock),
 ) -> Result<BackupId, OpenError> {
     let bulk = Bulk::begin(database, cluster).await?;
-    match bulk.holds() {
-        Holds::All => {}
-        Holds::Nothing => return Err(OpenError::Empty),
-        Holds::Old(_) => return Err(OpenError::Left),
+    match bulk.state() {
+        DatabaseState::Active => {}
+        DatabaseState::Empty => return Err(OpenError::Empty),
+        DatabaseState::Inactive(_) => return Err(OpenError::Inactive),
     }
-    let noting = tokio::task::spawn_blocking(move || -> Result<_, RowsError> {
+    let task = tokio::task::spawn_blocking(move || -> Result<_, RowsError> {
         let since_ms = log_time(&bulk.rows())?;
-        let (backup, rows) = begun_anew(since_ms, random.as_ref(), clock.as_ref());
+        let (backup, rows) = restore_marker_rows(since_ms, random.as_ref(), clock.as_ref());
         bulk.write(rows.into_iter().map(|(key, value)| (key, Some(value))).collect())?;
         Ok((bulk, backup))
     });
-    let noted = noting.await.map_err(|ended| OpenError::Database(ended.to_string()))?;
-    let (bulk, backup) = noted.map_err(unusable)?;
+    let result = task.await.map_err(|error| OpenError::Database(error.to_string()))?;
+    let (bulk, backup) = result.map_err(database_error)?;
     bulk.commit().await?;
     Ok(backup)
 }

@@ -1,12 +1,11 @@
-//! Lists shares between tenants and post-processes the replies to sharing commands.
+//! Lists shares between tenants.
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::ShareId;
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
 use hay_namespace::rows::Rows;
-use hay_namespace::schema::shares::{ShareRow, SharingAnswer};
-use hay_namespace::schema::values::Answer;
+use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::shares::query::list;
 
 use super::core::Core;
@@ -20,21 +19,10 @@ impl Core {
         after: Option<ShareId>,
         limit: usize,
     ) -> Result<(Vec<(ShareId, ShareRow)>, bool), Failure> {
-        self.group.read_barrier().await?;
-        let look = move |rows: &dyn Rows| list(rows, caller, after, limit);
-        let found = self.reader.query(Effort::Large, look).await;
-        self.auditing.note_in(caller, (Attempt::READ, ""), &found);
+        self.backend.read_barrier().await?;
+        let query = move |rows: &dyn Rows| list(rows, caller, after, limit);
+        let found = self.reader.query(Effort::Large, query).await;
+        self.audit_state.count_denial_in(caller, (Attempt::READ, ""), &found);
         found
     }
-}
-
-/// Converts a wrong-password reply to an error. The command itself succeeds, so that the attempt is counted.
-pub(super) fn refused(answer: Answer) -> Result<Answer, Failure> {
-    let Answer::Sharing(SharingAnswer::WrongPassword(left)) = answer else { return Ok(answer) };
-    let text = match left {
-        0 => "that is not the password, and the reference takes no more: ask its owner for another one"
-            .to_owned(),
-        left => format!("that is not the password of this reference: {left} more can be tried"),
-    };
-    Err(Failure::new(ErrorCode::Forbidden, text))
 }

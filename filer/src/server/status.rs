@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use hay_common::limits::{HEARTBEAT_GONE, RAFT_PROMOTE_LAG_MAX};
 use hay_consensus::GroupStatus;
 
-use super::Filer;
-use super::log::Log;
+use super::backend::Backend;
+use super::filer::Filer;
 
 impl Filer {
     /// Succeeds if the filer is the leader, or a follower that could take over.
@@ -15,71 +15,73 @@ impl Filer {
     /// Returns a human-readable reason why it is not ready.
     pub fn ready(&self) -> Result<(), String> {
         let status = self.group_status();
-        if let Log::Postgres(postgres) = &self.core.group {
-            return match postgres.standing().problem {
+        if let Backend::Postgres(postgres) = &self.core.backend {
+            return match postgres.lease_status().problem {
                 Some(problem) => Err(problem),
-                None if status.leader.is_none() => Err("no filer does the background's work yet".to_owned()),
+                None if status.leader.is_none() => {
+                    Err("no filer holds the background-job lease yet".to_owned())
+                }
                 None => Ok(()),
             };
         }
-        match part(&status) {
-            Ok(Part::Leads) if !self.core.ticked.load(Ordering::Acquire) => {
-                Err("the filer's log time has not been brought up to date yet".to_owned())
+        match role(&status) {
+            Ok(Role::Leader) if !self.core.ticked.load(Ordering::Acquire) => {
+                Err("the leader has not advanced the log time yet".to_owned())
             }
-            part => part.map(drop),
+            role => role.map(drop),
         }
     }
 
     /// Returns the status of the Raft group, or of the filers that share the database.
     pub fn group_status(&self) -> GroupStatus {
-        self.core.group.status()
+        self.core.backend.status()
     }
 
     /// Returns the name of the metadata engine, as shown in the status.
     pub(crate) fn path_index(&self) -> &'static str {
-        match &self.core.group {
-            Log::Group(_) => self.config.path_index_mode.as_str(),
-            Log::Postgres(_) => "postgres",
+        match &self.core.backend {
+            Backend::Raft(_) => self.config.path_index_mode.as_str(),
+            Backend::Postgres(_) => "postgres",
         }
     }
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Part {
-    Leads,
-    Follows,
+enum Role {
+    Leader,
+    Follower,
 }
 
-fn part(status: &GroupStatus) -> Result<Part, String> {
+fn role(status: &GroupStatus) -> Result<Role, String> {
     if let Some(problem) = status.problem() {
         return Err(problem);
     }
     if status.leading {
-        return Ok(Part::Leads);
+        return Ok(Role::Leader);
     }
-    if !status.is_led_by_another() {
-        return Err(without_leader(status));
+    if !status.has_other_leader() {
+        return Err(no_leader_reason(status));
     }
     let votes = status.members.iter().any(|member| member.id == status.member && member.voter);
     if !votes {
-        return Err("it follows without a vote: `hay cluster add-filer` gives it one".to_owned());
+        return Err("this filer is a non-voting follower; promote it with `hay cluster add-filer`".to_owned());
     }
     let applied = status.applied.map_or(0, |position| position.index);
-    let lacks = status.last_log_index.unwrap_or(0).saturating_sub(applied);
-    if lacks > RAFT_PROMOTE_LAG_MAX {
-        return Err(format!("it has {lacks} entries of the log to apply before it could take over"));
+    let lag = status.last_log_index.unwrap_or(0).saturating_sub(applied);
+    if lag > RAFT_PROMOTE_LAG_MAX {
+        return Err(format!("this follower is {lag} log entries behind"));
     }
-    Ok(Part::Follows)
+    Ok(Role::Follower)
 }
 
 /// Explains why there is no leader, from this filer's point of view.
-fn without_leader(status: &GroupStatus) -> String {
-    let (answering, all) = status.voters_heard(HEARTBEAT_GONE);
-    if answering * 2 > all {
-        return format!("no filer leads yet: {answering} of {all} filers answer");
+fn no_leader_reason(status: &GroupStatus) -> String {
+    let (responding, all) = status.responsive_voters(HEARTBEAT_GONE);
+    if responding * 2 > all {
+        return format!("no leader elected yet: {responding} of {all} filers are responding");
     }
     format!(
-        "no majority: {answering} of {all} filers answer. Nothing can be read or written until more filers are back"
+        "no quorum: {responding} of {all} filers are responding; reads and writes fail until more are running"
     )
 }
 
@@ -99,7 +101,7 @@ mod tests {
             address: format!("filer-{id}:1"),
             voter: true,
             lag: None,
-            heard_ago: (id as usize <= others_heard + 1).then_some(Duration::ZERO),
+            since_last_contact: (id as usize <= others_heard + 1).then_some(Duration::ZERO),
             problem: None,
         };
         let at = |index| Some(Position { index, term: 3 });
@@ -109,8 +111,8 @@ mod tests {
             leader: leader.map(MemberId),
             leader_address: leader.map(|id| format!("filer-{id}:1")).unwrap_or_default(),
             formation: None,
-            forming: None,
-            full: false,
+            bootstrap_wait: None,
+            disk_full: false,
             term: 3,
             applied: at(9),
             last_log_index: Some(9),
@@ -122,21 +124,24 @@ mod tests {
     }
 
     #[test]
-    fn one_that_follows_is_ready_when_it_could_take_over() {
-        assert_eq!(part(&status(Some(1), 2)), Ok(Part::Leads));
-        assert_eq!(part(&status(Some(2), 1)), Ok(Part::Follows));
+    fn follower_is_ready_if_it_could_take_over() {
+        assert_eq!(role(&status(Some(1), 2)), Ok(Role::Leader));
+        assert_eq!(role(&status(Some(2), 1)), Ok(Role::Follower));
         let mut learner = status(Some(2), 1);
         learner.members[0].voter = false;
-        assert!(part(&learner).unwrap_err().contains("hay cluster add-filer"));
-        let far = GroupStatus { last_log_index: Some(10 + RAFT_PROMOTE_LAG_MAX), ..status(Some(2), 1) };
-        assert!(part(&far).unwrap_err().starts_with("it has 1001 entries"));
+        assert!(role(&learner).unwrap_err().contains("hay cluster add-filer"));
+        let lagging = GroupStatus { last_log_index: Some(10 + RAFT_PROMOTE_LAG_MAX), ..status(Some(2), 1) };
+        assert!(role(&lagging).unwrap_err().starts_with("this follower is 1001 log entries behind"));
         let stopped = GroupStatus { stopped: Some("a failed sync".to_owned()), ..status(Some(2), 1) };
-        assert!(part(&stopped).unwrap_err().contains("a failed sync"));
+        assert!(role(&stopped).unwrap_err().contains("a failed sync"));
     }
 
     #[test]
-    fn without_a_leader_it_says_how_many_answer() {
-        assert_eq!(part(&status(None, 1)), Err("no filer leads yet: 2 of 3 filers answer".to_owned()));
-        assert!(part(&status(None, 0)).unwrap_err().starts_with("no majority: 1 of 3 filers answer"));
+    fn missing_leader_reports_responding_voters() {
+        assert_eq!(
+            role(&status(None, 1)),
+            Err("no leader elected yet: 2 of 3 filers are responding".to_owned())
+        );
+        assert!(role(&status(None, 0)).unwrap_err().starts_with("no quorum: 1 of 3 filers are responding"));
     }
 }

@@ -3,12 +3,13 @@
 mod group;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::RealDisk;
-use hay_common::error::ErrorCode;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, SessionId};
 use hay_common::limits::{MIB, RPC_BATCH_ITEMS_MAX};
 use hay_common::random::SeededRandom;
@@ -19,8 +20,9 @@ use hay_proto::{rpc, v1};
 use tonic::Request;
 
 use super::*;
+use crate::postgres::{Address, OpenError};
+use crate::store::{self, OpenStoreError};
 
-mod agreement;
 mod audit;
 mod backups;
 mod charging;
@@ -30,6 +32,7 @@ mod feed;
 mod merging;
 mod packing;
 mod reconciling;
+mod state_version;
 mod uploads;
 
 const TOKEN: crate::TokenHash = model::TOKEN;
@@ -44,10 +47,10 @@ fn config(dir: &Path) -> FilerConfig {
 }
 
 async fn start(config: FilerConfig) -> Arc<Filer> {
-    start_by(SystemClock::shared(), config).await
+    start_with_clock(SystemClock::shared(), config).await
 }
 
-async fn start_by(clock: SharedClock, config: FilerConfig) -> Arc<Filer> {
+async fn start_with_clock(clock: SharedClock, config: FilerConfig) -> Arc<Filer> {
     let deps = FilerDeps { disk: RealDisk::shared(), clock, random: SeededRandom::shared(1) };
     let filer = Filer::start(config, deps).await.unwrap();
     filer.bootstrap("default", TOKEN).await.unwrap();
@@ -125,11 +128,11 @@ async fn status(filer: &Filer) -> v1::FilerStatusReply {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_is_put_found_and_removed_and_survives_a_restart() {
+async fn put_resolve_and_delete_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    let wanted = v1::PutFile {
+    let put_file = v1::PutFile {
         attributes: Some(v1::Attributes {
             content_type: Some("text/plain".into()),
             user_metadata: vec![v1::NameValue { name: "k".into(), value: "v".into() }],
@@ -139,9 +142,9 @@ async fn a_file_is_put_found_and_removed_and_survives_a_restart() {
     let outcomes = commit(
         &filer,
         vec![
-            command(1, v1::command::Op::PutFile(wanted.clone())),
+            command(1, v1::command::Op::PutFile(put_file.clone())),
             command(2, v1::command::Op::PutFile(put("d", with_copy(2, 101)))),
-            v1::Command { caller: None, ..command(3, v1::command::Op::PutFile(wanted.clone())) },
+            v1::Command { caller: None, ..command(3, v1::command::Op::PutFile(put_file.clone())) },
             command(
                 4,
                 v1::command::Op::MakeDirectory(v1::MakeDirectory {
@@ -189,7 +192,7 @@ async fn a_file_is_put_found_and_removed_and_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_begin_finishes_what_needs_no_bytes() {
+async fn begin_commits_a_put_that_needs_no_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -203,9 +206,9 @@ async fn a_begin_finishes_what_needs_no_bytes() {
         };
         filer.begin(Request::new(request)).await.map(|reply| reply.into_inner().finished)
     };
-    assert_eq!(begin(put("a", without_copy(1)), 1).await.unwrap(), None, "nobody has it yet");
+    assert_eq!(begin(put("a", without_copy(1)), 1).await.unwrap(), None, "the content is new");
     let nothing = v1::PutFile { content: None, ..put("a", without_copy(1)) };
-    assert_eq!(begin(nothing, 1).await.unwrap(), None, "nothing known of it");
+    assert_eq!(begin(nothing, 1).await.unwrap(), None, "the hash is not known yet");
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
     let finished = begin(put("b", without_copy(1)), 2).await.unwrap().unwrap();
     assert!(finished.created && finished.failure.is_none());
@@ -246,7 +249,7 @@ async fn a_begin_finishes_what_needs_no_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_is_reported_damaged_is_replaced_by_the_next_put() {
+async fn next_put_replaces_a_damaged_copy() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -267,7 +270,7 @@ async fn a_copy_that_is_reported_damaged_is_replaced_by_the_next_put() {
         ..Default::default()
     };
     let reply = filer.begin(Request::new(begin)).await.unwrap().into_inner();
-    assert_eq!(reply.finished, None, "the bytes have to come");
+    assert_eq!(reply.finished, None, "the bytes must be uploaded again");
     commit(&filer, vec![command(3, v1::command::Op::PutFile(put("a", with_copy(1, 101))))]).await;
     assert_eq!(resolve(&filer, "a").await.chunks[0].copy, Some(model::copy(101).into()));
     let malformed = v1::ReportDamaged { hash: Bytes::new(), copy: Bytes::new() };
@@ -278,19 +281,22 @@ async fn a_copy_that_is_reported_damaged_is_replaced_by_the_next_put() {
 
 /// A wrong counter must not make the filer fill its log with commands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_drainer_rests_where_nothing_waits_though_something_is_counted() {
+async fn drainer_terminates_despite_a_wrong_counter() {
     let dir = tempfile::tempdir().unwrap();
     start(config(dir.path())).await.shutdown().await.unwrap();
     store::tests::miscount_draining(&dir.path().join("filer"));
     let filer = start(config(dir.path())).await;
     assert_eq!(status(&filer).await.manifests_draining, 1);
     // Regression check: the drainer must terminate.
-    tokio::time::timeout(Duration::from_secs(60), background::drain_all(&filer.core)).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(60), jobs::drainer::drain_all(&filer.core))
+        .await
+        .unwrap()
+        .unwrap();
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_file_is_published_read_and_drained() {
+async fn large_file_is_published_read_and_drained() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -345,7 +351,7 @@ async fn a_large_file_is_published_read_and_drained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_the_reserve_only_what_frees_space_goes_through() {
+async fn only_deletes_succeed_below_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;

@@ -4,7 +4,7 @@ use hay_common::error::Failure;
 use hay_common::ids::{PrincipalId, UploadId};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
-use hay_namespace::uploads::query::{ChunksPage, Found, Upload, chunks, find, list, list_all};
+use hay_namespace::uploads::query::{ChunksPage, Upload, UploadState, chunks, find, list, list_all};
 
 use super::core::Core;
 use crate::store::Effort;
@@ -42,7 +42,7 @@ pub enum Asked {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
     /// The reply to [`Asked::One`].
-    One(Found),
+    One(UploadState),
     /// The reply to [`Asked::List`] and [`Asked::All`]: a page, and whether there are more.
     List(Vec<Upload>, bool),
     /// The reply to [`Asked::Chunks`].
@@ -52,7 +52,7 @@ pub enum Told {
 impl Core {
     /// Runs an upload query on one snapshot.
     pub async fn uploads(&self, caller: Caller, asked: Asked) -> Result<Told, Failure> {
-        self.group.read_barrier().await?;
+        self.backend.read_barrier().await?;
         let effort = if matches!(asked, Asked::One(_)) { Effort::Small } else { Effort::Large };
         let told = self
             .reader
@@ -69,10 +69,10 @@ impl Core {
                 }
             })
             .await;
-        self.auditing.note_in(caller, (Attempt::READ, ""), &told);
-        if let Ok(Told::One(Found::Done(_))) = &told {
+        self.audit_state.count_denial_in(caller, (Attempt::READ, ""), &told);
+        if let Ok(Told::One(UploadState::Done(_))) = &told {
             // The completion must be durable first, because the client may then delete its source data.
-            self.group.settled().await?;
+            self.backend.wait_durable().await?;
         }
         told
     }

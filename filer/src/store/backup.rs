@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use hay_common::disk::SharedDisk;
 use hay_common::ids::{BackupId, ClusterId};
-use hay_consensus::{GroupConfig, StateError, begin_with};
+use hay_consensus::{GroupConfig, StateError, create_from_state};
 use hay_namespace::rows::{Order, Rows, Walk};
 use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::{
@@ -15,16 +15,17 @@ use hay_namespace::schema::values::{
 use sha2::{Digest, Sha256};
 
 use super::engine::{
-    Blocks, Changes, Database, EngineError, PathIndexMode, ROWS_FILE, RowsWriter, everything, read_rows,
+    BlockCache, Changes, Database, EngineError, PathIndexMode, ROWS_FILE, RowsWriter, all_keys, read_rows,
 };
+use super::error::OpenStoreError;
 use super::layout::{LayoutError, sync_tree};
-use super::machine::snapshot_of;
-use super::{OpenStoreError, open};
+use super::machine::snapshot_subdir;
+use super::open::open;
 
 /// Size of the block cache during a restore.
 const CACHE_BYTES: usize = 32 << 20;
 /// Bytes of rows per write batch.
-const WRITTEN_AT_ONCE_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// The description of an export file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,21 +38,21 @@ pub struct Exported {
 
 /// A free-space check that runs before each write, because the export shares a disk with the log and the
 /// engine.
-pub type Room<'r> = dyn Fn() -> io::Result<()> + 'r;
+pub type SpaceCheck<'r> = dyn Fn() -> io::Result<()> + 'r;
 
 /// A writer that checks free space, and counts and hashes the bytes.
-struct Summed<'r, W> {
+struct HashingWriter<'r, W> {
     to: W,
-    room: &'r Room<'r>,
-    sum: Sha256,
+    check_space: &'r SpaceCheck<'r>,
+    hasher: Sha256,
     bytes: u64,
 }
 
-impl<W: Write> Write for Summed<'_, W> {
+impl<W: Write> Write for HashingWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (self.room)()?;
+        (self.check_space)()?;
         let written = self.to.write(bytes)?;
-        self.sum.update(bytes.get(..written).unwrap_or_default());
+        self.hasher.update(bytes.get(..written).unwrap_or_default());
         self.bytes += written as u64;
         Ok(written)
     }
@@ -62,48 +63,52 @@ impl<W: Write> Write for Summed<'_, W> {
 }
 
 /// Durably exports all rows of a snapshot directory to the new file `to`, blocking the thread.
-pub fn export(snapshot: &Path, to: &Path, room: &Room<'_>) -> Result<Exported, EngineError> {
-    let there = |mode: &PathIndexMode| snapshot.join(snapshot_of(*mode)).exists();
-    let Some(mode) = PathIndexMode::ALL.into_iter().find(there) else {
-        return Err(format!("{} holds no snapshot", snapshot.display()).into());
+pub fn export(snapshot: &Path, to: &Path, check_space: &SpaceCheck<'_>) -> Result<Exported, EngineError> {
+    let exists = |mode: &PathIndexMode| snapshot.join(snapshot_subdir(*mode)).exists();
+    let Some(mode) = PathIndexMode::ALL.into_iter().find(exists) else {
+        return Err(format!("{} contains no snapshot", snapshot.display()).into());
     };
-    let from = snapshot.join(snapshot_of(mode));
+    let from = snapshot.join(snapshot_subdir(mode));
     if mode != PathIndexMode::Memory {
-        return export_rows(&Database::open_to_read(mode, &from)?.latest(), to, room);
+        return export_rows(&Database::open_read_only(mode, &from)?.latest(), to, check_space);
     }
-    let mut writer = begin(to, room)?;
+    let mut writer = create_writer(to, check_space)?;
     // Stream the file, because the running engine already holds all rows in memory.
     read_rows(&from.join(ROWS_FILE), &mut |key, value| Ok(writer.push(key, value)?))?;
-    end(writer)
+    finish_writer(writer)
 }
 
 /// Durably exports all rows to the new file `to`, blocking the thread.
-pub(crate) fn export_rows(rows: &dyn Rows, to: &Path, room: &Room<'_>) -> Result<Exported, EngineError> {
-    let mut writer = begin(to, room)?;
+pub(crate) fn export_rows(
+    rows: &dyn Rows,
+    to: &Path,
+    check_space: &SpaceCheck<'_>,
+) -> Result<Exported, EngineError> {
+    let mut writer = create_writer(to, check_space)?;
     let mut failed = None;
-    rows.walk(&everything(), Order::Forward, &mut |key, value| {
+    rows.walk(&all_keys(), Order::Forward, &mut |key, value| {
         failed = writer.push(key, value).err();
-        Ok(if failed.is_none() { Walk::On } else { Walk::Stop })
+        Ok(if failed.is_none() { Walk::Continue } else { Walk::Stop })
     })?;
     match failed {
         // Return the I/O error itself instead of an engine error, so that the operator sees that the disk is
         // full.
         Some(error) => Err(error.into()),
-        None => end(writer),
+        None => finish_writer(writer),
     }
 }
 
-type ToFile<'r> = RowsWriter<Summed<'r, BufWriter<File>>>;
+type ExportWriter<'r> = RowsWriter<HashingWriter<'r, BufWriter<File>>>;
 
-fn begin<'r>(to: &Path, room: &'r Room<'r>) -> Result<ToFile<'r>, EngineError> {
+fn create_writer<'r>(to: &Path, check_space: &'r SpaceCheck<'r>) -> Result<ExportWriter<'r>, EngineError> {
     let file = BufWriter::new(File::create_new(to)?);
-    Ok(RowsWriter::begin(Summed { to: file, room, sum: Sha256::new(), bytes: 0 })?)
+    Ok(RowsWriter::new(HashingWriter { to: file, check_space, hasher: Sha256::new(), bytes: 0 })?)
 }
 
-fn end(writer: ToFile<'_>) -> Result<Exported, EngineError> {
-    let Summed { to, sum, bytes, .. } = writer.end()?;
+fn finish_writer(writer: ExportWriter<'_>) -> Result<Exported, EngineError> {
+    let HashingWriter { to, hasher, bytes, .. } = writer.finish()?;
     to.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-    Ok(Exported { bytes, digest: sum.finalize().into() })
+    Ok(Exported { bytes, digest: hasher.finalize().into() })
 }
 
 /// The parameters of a restore.
@@ -126,8 +131,8 @@ pub struct Restore {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The directory already exists.
-    #[error("{} is there already: what is restored goes into a new directory", .0.display())]
-    NotNew(PathBuf),
+    #[error("{} already exists; restore into a new directory", .0.display())]
+    AlreadyExists(PathBuf),
     /// The metadata store could not be created.
     #[error(transparent)]
     Store(#[from] OpenStoreError),
@@ -139,49 +144,52 @@ pub enum RestoreError {
 /// Creates a filer's directory from a backup, as a Raft group of one. Blocks the thread, and calls `progress`
 /// with the row count of each batch.
 pub fn restore(
-    wanted: &Restore,
+    request: &Restore,
     disk: &SharedDisk,
     progress: &mut dyn FnMut(u64),
 ) -> Result<(), RestoreError> {
-    let Restore { dir, mode, .. } = wanted;
+    let Restore { dir, mode, .. } = request;
     if dir.exists() {
-        return Err(RestoreError::NotNew(dir.clone()));
+        return Err(RestoreError::AlreadyExists(dir.clone()));
     }
-    let io = |what, path: &Path| {
+    let io = |operation, path: &Path| {
         let path = path.to_owned();
-        move |source| OpenStoreError::from(LayoutError::Io { what, path, source })
+        move |source| OpenStoreError::from(LayoutError::Io { operation, path, source })
     };
     // Build under a temporary name. A partial directory would start as a new, empty filer.
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(".restoring");
-    let part = dir.with_file_name(name);
-    if part.exists() {
-        fs::remove_dir_all(&part).map_err(io("remove", &part))?;
+    let temp_dir = dir.with_file_name(name);
+    if temp_dir.exists() {
+        fs::remove_dir_all(&temp_dir).map_err(io("remove", &temp_dir))?;
     }
     // Create an empty store. The first start installs the snapshot as if a leader had sent it.
-    drop(open(&part, *mode, CACHE_BYTES, disk.clone())?);
-    let config = GroupConfig::sole("filer", part.join("raft"), wanted.cluster);
-    begin_with(&config, disk, |state| fill(wanted, &state.join(snapshot_of(*mode)), state, progress))?;
-    disk.sync_dir(&part).map_err(io("sync", &part))?;
-    disk.rename(&part, dir).map_err(io("rename", &part))?;
-    let above = dir.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    Ok(disk.sync_dir(above).map_err(io("sync", above))?)
+    drop(open(&temp_dir, *mode, CACHE_BYTES, disk.clone())?);
+    let config = GroupConfig::standalone("filer", temp_dir.join("raft"), request.cluster);
+    create_from_state(&config, disk, |state| {
+        fill(request, &state.join(snapshot_subdir(*mode)), state, progress)
+    })?;
+    disk.sync_dir(&temp_dir).map_err(io("sync", &temp_dir))?;
+    disk.rename(&temp_dir, dir).map_err(io("rename", &temp_dir))?;
+    let parent_dir =
+        dir.parent().filter(|parent_dir| !parent_dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    Ok(disk.sync_dir(parent_dir).map_err(io("sync", parent_dir))?)
 }
 
 fn corrupt(error: DecodeRowError) -> EngineError {
     error.into()
 }
 
-fn fill(wanted: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)) -> Result<(), StateError> {
-    let db = Database::open(wanted.mode, to, &Blocks::new(CACHE_BYTES)).map_err(StateError::Engine)?;
-    let (mut changes, mut bytes, mut has_itself) = (Changes::new(), 0, false);
-    let source = keys::backup(wanted.backup);
-    read_rows(&wanted.rows, &mut |key, value| {
-        has_itself |= key == source;
-        let Some(value) = restored(wanted, key, value)? else { return Ok(()) };
+fn fill(request: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)) -> Result<(), StateError> {
+    let db = Database::open(request.mode, to, &BlockCache::new(CACHE_BYTES)).map_err(StateError::Engine)?;
+    let (mut changes, mut bytes, mut has_backup_row) = (Changes::new(), 0, false);
+    let source = keys::backup(request.backup);
+    read_rows(&request.rows, &mut |key, value| {
+        has_backup_row |= key == source;
+        let Some(value) = restored(request, key, value)? else { return Ok(()) };
         bytes += key.len() + value.len();
         changes.insert(key.to_vec(), Some(value));
-        if bytes >= WRITTEN_AT_ONCE_BYTES {
+        if bytes >= BATCH_BYTES {
             progress(changes.len() as u64);
             db.write(&std::mem::take(&mut changes))?;
             bytes = 0;
@@ -189,11 +197,11 @@ fn fill(wanted: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)
         Ok(())
     })
     .map_err(StateError::Engine)?;
-    if !has_itself {
-        let what = format!("{} holds no rows of backup {}", wanted.rows.display(), wanted.backup);
-        return Err(StateError::Corrupt(what));
+    if !has_backup_row {
+        let text = format!("{} does not contain backup {}", request.rows.display(), request.backup);
+        return Err(StateError::Corrupt(text));
     }
-    let row = RestoredRow { backup: wanted.backup, incarnation: wanted.incarnation };
+    let row = RestoredRow { backup: request.backup, incarnation: request.incarnation };
     changes.insert(keys::restored(), Some(row.encode()));
     // A backup from PostgreSQL has no format row, because the database versions its own schema.
     changes.insert(keys::format(), Some(FormatRow { version: FORMAT_VERSION }.encode()));
@@ -204,20 +212,20 @@ fn fill(wanted: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)
 }
 
 /// Returns a row's value after a restore, or `None` to omit the row.
-fn restored(wanted: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+fn restored(request: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
     // The applied position belongs to another log. Sessions must not continue, because their last commands
     // are missing here.
-    const LEFT_OUT: [Family; 5] =
+    const OMITTED: [Family; 5] =
         [Family::Applied, Family::Restored, Family::Session, Family::SessionExpiry, Family::Answer];
     let of = |family: Family| key.first() == Some(&(family as u8));
-    if LEFT_OUT.into_iter().any(of) {
+    if OMITTED.into_iter().any(of) {
         return Ok(None);
     }
     if key == keys::format() {
         let found = FormatRow::decode(value).map_err(corrupt)?.version;
         if found != FORMAT_VERSION {
             let text = format!(
-                "the backup has format {found}, this program uses {FORMAT_VERSION}: use the one that made it"
+                "the backup has format {found}, but this release uses {FORMAT_VERSION}; use the release that created it"
             );
             return Err(text.into());
         }
@@ -226,7 +234,7 @@ fn restored(wanted: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>
         let counters = Counters { sessions: 0, ..Counters::decode(value).map_err(corrupt)? };
         return Ok(Some(counters.encode()));
     }
-    let source: Key = keys::backup(wanted.backup);
+    let source: Key = keys::backup(request.backup);
     if key == source {
         // Keep the backup until an operator releases it, because contents stored after it have no metadata.
         let row = BackupRow { expires_ms: None, ..BackupRow::decode(value).map_err(corrupt)? };

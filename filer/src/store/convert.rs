@@ -11,7 +11,8 @@ use hay_namespace::rows::{Order, Rows, RowsError, Walk, first};
 use hay_namespace::schema::keys;
 use sha2::{Digest, Sha256};
 
-use super::engine::{Blocks, Database, EngineError, PathIndexMode, copy_rows, everything};
+use super::engine::bulk_load::copy_rows;
+use super::engine::{BlockCache, Database, EngineError, PathIndexMode, all_keys};
 use super::layout::{Layout, LayoutError};
 
 /// Size of the block cache during a conversion.
@@ -24,26 +25,26 @@ pub enum ConvertError {
     #[error(transparent)]
     Layout(#[from] LayoutError),
     /// The directory holds no metadata.
-    #[error("{dir} holds no metadata of a filer", dir = .0.display())]
-    Nothing(PathBuf),
+    #[error("{dir} contains no filer metadata", dir = .0.display())]
+    NoMetadata(PathBuf),
     /// A filer or another conversion holds the directory lock.
-    #[error("{dir} is in use: stop the filer first", dir = .0.display())]
+    #[error("{dir} is in use; stop the filer first", dir = .0.display())]
     InUse(PathBuf),
     /// The metadata is not in the expected source engine.
-    #[error("the metadata in {dir} is in {found}, not in {wanted}", dir = dir.display())]
+    #[error("the metadata in {dir} uses the {found} engine, not {expected}", dir = dir.display())]
     From {
         /// The filer's directory.
         dir: PathBuf,
         /// The actual engine.
         found: PathIndexMode,
         /// The engine that the caller named.
-        wanted: PathIndexMode,
+        expected: PathIndexMode,
     },
     /// An engine operation failed.
-    #[error("{what} {path}", path = path.display())]
+    #[error("cannot {operation} {path}", path = path.display())]
     Engine {
         /// The operation.
-        what: &'static str,
+        operation: &'static str,
         /// The database's directory.
         path: PathBuf,
         /// The engine's error.
@@ -51,7 +52,7 @@ pub enum ConvertError {
         source: EngineError,
     },
     /// The copy differs from the source.
-    #[error("the copy in {mode} holds other rows than the metadata in {dir}: it was removed", dir = dir.display())]
+    #[error("the {mode} copy differs from the metadata in {dir} and was removed", dir = dir.display())]
     Different {
         /// The filer's directory.
         dir: PathBuf,
@@ -62,7 +63,7 @@ pub enum ConvertError {
 
 /// A summary of all rows in a database, for comparing copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Content {
+pub struct RowsSummary {
     /// Number of rows.
     pub rows: u64,
     /// Total size of the keys and values.
@@ -79,7 +80,7 @@ pub struct Converted {
     /// The current engine.
     pub to: PathIndexMode,
     /// The summary of the copied rows, or `None` if no conversion was needed.
-    pub content: Option<Content>,
+    pub content: Option<RowsSummary>,
 }
 
 /// A progress report.
@@ -102,33 +103,33 @@ pub fn convert(
     disk: &SharedDisk,
     progress: &mut dyn FnMut(Step),
 ) -> Result<Converted, ConvertError> {
-    let layout = Layout::at(dir);
-    let current = || layout.current(disk.as_ref())?.ok_or_else(|| ConvertError::Nothing(dir.to_owned()));
+    let layout = Layout::new(dir);
+    let current = || layout.current(disk.as_ref())?.ok_or_else(|| ConvertError::NoMetadata(dir.to_owned()));
     current()?;
     let _lock = layout.lock(disk.as_ref())?.ok_or_else(|| ConvertError::InUse(dir.to_owned()))?;
     // Read again under the lock: a filer that was just stopping may have installed a snapshot.
     let (number, found) = current()?;
-    if let Some(wanted) = from.filter(|wanted| *wanted != found) {
+    if let Some(expected) = from.filter(|expected| *expected != found) {
         // Repeating a completed conversion is not an error.
         if found != to {
-            return Err(ConvertError::From { dir: dir.to_owned(), found, wanted });
+            return Err(ConvertError::From { dir: dir.to_owned(), found, expected });
         }
     }
     if found == to {
         return Ok(Converted { from: found, to, content: None });
     }
     let (old, new) = (layout.state(number), layout.state(number + 1));
-    let blocks = Blocks::new(CACHE_BYTES);
-    let failed = |what, path: &Path| {
+    let blocks = BlockCache::new(CACHE_BYTES);
+    let failed = |operation, path: &Path| {
         let path = path.to_owned();
-        move |source| ConvertError::Engine { what, path, source }
+        move |source| ConvertError::Engine { operation, path, source }
     };
     let source = Database::open(found, &old, &blocks).map_err(failed("open", &old))?;
-    begin(&layout, disk, &source, to, &new).map_err(failed("make", &new))?;
+    prepare_target(&layout, disk, &source, to, &new).map_err(failed("create", &new))?;
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;
     let rows = |error: RowsError| EngineError::from(error);
     // Rows are written in key order, so a crash leaves a prefix and the copy can resume after its last key.
-    let last = first(&target.latest(), &everything(), Order::Reverse).map_err(rows);
+    let last = first(&target.latest(), &all_keys(), Order::Reverse).map_err(rows);
     let last = last.map_err(failed("read", &new))?.map(|(key, _)| key);
     copy_rows(&source, &target, last, &mut |rows| progress(Step::Copied(rows)))
         .map_err(|error| failed("copy", &old)(error.into()))?;
@@ -136,22 +137,22 @@ pub fn convert(
     drop(target);
     // Reopen the copy to verify what the next start will see.
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;
-    let mut sum = |db: &Database| content(db, &mut |rows| progress(Step::Compared(rows)));
-    let held = sum(&source).map_err(|error| failed("read", &old)(error.into()))?;
+    let mut sum = |db: &Database| summarize(db, &mut |rows| progress(Step::Compared(rows)));
+    let original = sum(&source).map_err(|error| failed("read", &old)(error.into()))?;
     let copied = sum(&target).map_err(|error| failed("read", &new)(error.into()))?;
     drop((source, target));
-    if copied != held {
+    if copied != original {
         layout.remove_leftovers(disk.as_ref(), number)?;
         return Err(ConvertError::Different { dir: dir.to_owned(), mode: to });
     }
     layout.publish(disk.as_ref(), number + 1, to)?;
     layout.remove_leftovers(disk.as_ref(), number + 1)?;
-    Ok(Converted { from: found, to, content: Some(held) })
+    Ok(Converted { from: found, to, content: Some(original) })
 }
 
 /// Records the target engine and the source's applied position. A partial copy made for any other pair is
 /// removed.
-fn begin(
+fn prepare_target(
     layout: &Layout,
     disk: &SharedDisk,
     source: &Database,
@@ -159,24 +160,24 @@ fn begin(
     new: &Path,
 ) -> Result<(), EngineError> {
     let applied = source.latest().get(&keys::applied())?.unwrap_or_default();
-    let sign: String = applied.iter().map(|byte| format!("{byte:02x}")).collect();
-    let (sign, path) = (format!("{to} {sign}\n"), layout.sign());
-    let same = std::fs::read_to_string(&path).is_ok_and(|found| found == sign);
+    let conversion_marker: String = applied.iter().map(|byte| format!("{byte:02x}")).collect();
+    let (conversion_marker, path) = (format!("{to} {conversion_marker}\n"), layout.conversion_marker());
+    let same = std::fs::read_to_string(&path).is_ok_and(|found| found == conversion_marker);
     if !same && new.try_exists()? {
         std::fs::remove_dir_all(new)?;
     }
-    Ok(atomic_publish(disk.as_ref(), &path, sign.as_bytes())?)
+    Ok(atomic_publish(disk.as_ref(), &path, conversion_marker.as_bytes())?)
 }
 
-/// Computes a `Content` summary incrementally.
+/// Computes a `RowsSummary` summary incrementally.
 #[derive(Default)]
-pub(crate) struct Sum {
+pub(crate) struct SummaryBuilder {
     hash: Sha256,
     rows: u64,
     bytes: u64,
 }
 
-impl Sum {
+impl SummaryBuilder {
     /// Adds the next row.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         for part in [key, value] {
@@ -188,21 +189,21 @@ impl Sum {
     }
 
     /// Returns the summary.
-    pub fn end(self) -> Content {
-        Content { rows: self.rows, bytes: self.bytes, digest: self.hash.finalize().into() }
+    pub fn finish(self) -> RowsSummary {
+        RowsSummary { rows: self.rows, bytes: self.bytes, digest: self.hash.finalize().into() }
     }
 }
 
 /// Returns the summary of all rows in `db`.
-pub(super) fn content(db: &Database, progress: &mut dyn FnMut(u64)) -> Result<Content, RowsError> {
-    let mut sum = Sum::default();
-    db.latest().walk(&everything(), Order::Forward, &mut |key, value| {
+pub(super) fn summarize(db: &Database, progress: &mut dyn FnMut(u64)) -> Result<RowsSummary, RowsError> {
+    let mut sum = SummaryBuilder::default();
+    db.latest().walk(&all_keys(), Order::Forward, &mut |key, value| {
         sum.add(key, value);
         if sum.rows % 4_096 == 0 {
             progress(4_096);
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     progress(sum.rows % 4_096);
-    Ok(sum.end())
+    Ok(sum.finish())
 }

@@ -35,41 +35,41 @@ const MOVED: &str = "moved";
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
     /// An I/O error.
-    #[error("{what} {path}", path = path.display())]
+    #[error("cannot {operation} {path}", path = path.display())]
     Io {
         /// The operation.
-        what: &'static str,
+        operation: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     /// `current` or `moved` has invalid contents.
-    #[error("{path} is damaged: it names {found:?}. Nothing was changed; restore the directory from a backup", path = path.display())]
+    #[error("{path} has invalid contents {found:?}. Nothing was changed; restore the directory from a backup", path = path.display())]
     Corrupt {
         path: PathBuf,
         /// The file's contents.
         found: String,
     },
     /// `current` is missing, although the directory has been in use.
-    #[error("{path} is missing, but {what} is there. Nothing was changed; restore the file or the directory from a backup", path = path.display())]
+    #[error("{path} is missing, but the directory contains {found}. Nothing was changed; restore the file or the directory from a backup", path = path.display())]
     Lost {
         /// The path of `current`.
         path: PathBuf,
         /// A description of the state that was found.
-        what: String,
+        found: String,
     },
 }
 
-fn failed<'p>(what: &'static str, path: &'p Path) -> impl FnOnce(io::Error) -> LayoutError + use<'p> {
-    move |source| LayoutError::Io { what, path: path.to_owned(), source }
+fn io_error<'p>(operation: &'static str, path: &'p Path) -> impl FnOnce(io::Error) -> LayoutError + use<'p> {
+    move |source| LayoutError::Io { operation, path: path.to_owned(), source }
 }
 
 /// Reads up to 64 bytes of a text file. Returns `None` if the file does not exist.
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, LayoutError> {
-    let Some(len) = disk.file_len(path).map_err(failed("stat", path))? else { return Ok(None) };
+    let Some(len) = disk.file_len(path).map_err(io_error("stat", path))? else { return Ok(None) };
     let mut bytes = vec![0; usize::try_from(len.min(64)).unwrap_or(64)];
-    let file = disk.open(path, OpenMode::Read).map_err(failed("open", path))?;
-    read_exact_at(file.as_ref(), &mut bytes, 0).map_err(failed("read", path))?;
+    let file = disk.open(path, OpenMode::Read).map_err(io_error("open", path))?;
+    read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io_error("read", path))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub fn at(dir: &Path) -> Self {
+    pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
     }
 
@@ -89,26 +89,26 @@ impl Layout {
     }
 
     /// Returns the path of the file that identifies a conversion in progress.
-    pub fn sign(&self) -> PathBuf {
+    pub fn conversion_marker(&self) -> PathBuf {
         self.dir.join(CONVERTING)
     }
 
     /// Returns true if the directory is marked inactive in favour of PostgreSQL.
     pub fn is_in_postgres(&self, disk: &dyn Disk) -> Result<bool, LayoutError> {
         let path = self.dir.join(IN_POSTGRES);
-        Ok(disk.file_len(&path).map_err(failed("stat", &path))?.is_some())
+        Ok(disk.file_len(&path).map_err(io_error("stat", &path))?.is_some())
     }
 
     /// Durably creates or removes the `in-postgres` marker.
-    pub fn set_in_postgres(&self, disk: &dyn Disk, is_there: bool) -> Result<(), LayoutError> {
+    pub fn set_in_postgres(&self, disk: &dyn Disk, is_set: bool) -> Result<(), LayoutError> {
         let path = self.dir.join(IN_POSTGRES);
-        if is_there {
+        if is_set {
             let text =
                 "The metadata of this filer is in PostgreSQL. What else is here is as it was before that.\n";
-            return atomic_publish(disk, &path, text.as_bytes()).map_err(failed("write", &path));
+            return atomic_publish(disk, &path, text.as_bytes()).map_err(io_error("write", &path));
         }
-        disk.remove_file(&path).map_err(failed("remove", &path))?;
-        disk.sync_dir(&self.dir).map_err(failed("sync", &self.dir))
+        disk.remove_file(&path).map_err(io_error("remove", &path))?;
+        disk.sync_dir(&self.dir).map_err(io_error("sync", &self.dir))
     }
 
     /// Returns the id of the last move to or from PostgreSQL, if there was one.
@@ -124,35 +124,36 @@ impl Layout {
     /// Durably records a move id.
     pub fn set_moved(&self, disk: &dyn Disk, id: Uuid) -> Result<(), LayoutError> {
         let path = self.dir.join(MOVED);
-        atomic_publish(disk, &path, format!("{id}\n").as_bytes()).map_err(failed("write", &path))
+        atomic_publish(disk, &path, format!("{id}\n").as_bytes()).map_err(io_error("write", &path))
     }
 
     /// Moves all local metadata to a new `before-postgres-N` subdirectory, which is never read.
-    pub fn set_aside(&self, disk: &dyn Disk) -> Result<(), LayoutError> {
-        let mut there = vec![self.dir.join(CURRENT), self.dir.join(RAFT)];
-        there.extend(self.states(disk)?.into_iter().map(|number| self.state(number)));
-        there.retain(|path| path.exists());
-        if there.is_empty() {
+    pub fn archive_local_state(&self, disk: &dyn Disk) -> Result<(), LayoutError> {
+        let mut paths = vec![self.dir.join(CURRENT), self.dir.join(RAFT)];
+        paths.extend(self.states(disk)?.into_iter().map(|number| self.state(number)));
+        paths.retain(|path| path.exists());
+        if paths.is_empty() {
             return Ok(());
         }
         let mut names = (1u32..).map(|n| self.dir.join(format!("before-postgres-{n}")));
-        let aside = names.find(|aside| !aside.exists()).unwrap_or_else(|| self.dir.join("before-postgres"));
-        disk.create_dir_all(&aside).map_err(failed("create", &aside))?;
-        for path in &there {
+        let target =
+            names.find(|target| !target.exists()).unwrap_or_else(|| self.dir.join("before-postgres"));
+        disk.create_dir_all(&target).map_err(io_error("create", &target))?;
+        for path in &paths {
             let name = path.file_name().unwrap_or_default();
-            disk.rename(path, &aside.join(name)).map_err(failed("move aside", path))?;
+            disk.rename(path, &target.join(name)).map_err(io_error("rename", path))?;
         }
-        disk.sync_dir(&self.dir).map_err(failed("sync", &self.dir))
+        disk.sync_dir(&self.dir).map_err(io_error("sync", &self.dir))
     }
 
     /// Takes the lock that a running filer holds. Returns `None` if it is already held.
     pub fn lock(&self, disk: &dyn Disk) -> Result<Option<Box<dyn DirLock>>, LayoutError> {
         let dir = self.dir.join(RAFT);
         let path = dir.join("lock");
-        disk.create_dir_all(&dir).map_err(failed("create", &dir))?;
+        disk.create_dir_all(&dir).map_err(io_error("create", &dir))?;
         match disk.lock(&path) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            lock => lock.map(Some).map_err(failed("lock", &path)),
+            lock => lock.map(Some).map_err(io_error("lock", &path)),
         }
     }
 
@@ -170,19 +171,19 @@ impl Layout {
 
     /// Durably makes `number` the current database. Its files must already be durable.
     pub fn publish(&self, disk: &dyn Disk, number: u64, mode: PathIndexMode) -> Result<(), LayoutError> {
-        disk.sync_dir(&self.dir).map_err(failed("sync", &self.dir))?;
+        disk.sync_dir(&self.dir).map_err(io_error("sync", &self.dir))?;
         let path = self.dir.join(CURRENT);
         let text = match mode {
             // The format from before other engines existed.
             PathIndexMode::RocksDb => format!("{STATE}{number}\n"),
             other => format!("{STATE}{number} {other}\n"),
         };
-        atomic_publish(disk, &path, text.as_bytes()).map_err(failed("replace", &path))
+        atomic_publish(disk, &path, text.as_bytes()).map_err(io_error("replace", &path))
     }
 
     /// Returns the numbers of all databases in the directory.
     pub fn states(&self, disk: &dyn Disk) -> Result<Vec<u64>, LayoutError> {
-        let names = disk.read_dir(&self.dir).map_err(failed("list", &self.dir))?;
+        let names = disk.read_dir(&self.dir).map_err(io_error("list", &self.dir))?;
         let number = |name: &PathBuf| name.to_str()?.strip_prefix(STATE)?.parse().ok();
         Ok(names.iter().filter_map(number).collect())
     }
@@ -190,31 +191,31 @@ impl Layout {
     /// Returns true if the Raft log's directory exists.
     pub fn has_log(&self, disk: &dyn Disk) -> Result<bool, LayoutError> {
         let path = self.dir.join(RAFT);
-        Ok(disk.file_len(&path).map_err(failed("stat", &path))?.is_some())
+        Ok(disk.file_len(&path).map_err(io_error("stat", &path))?.is_some())
     }
 
-    /// Returns the error for a directory that holds `what` but lacks `current`.
-    pub fn lost(&self, what: &str) -> LayoutError {
-        LayoutError::Lost { path: self.dir.join(CURRENT), what: what.to_owned() }
+    /// Returns the error for a directory that holds `found` but lacks `current`.
+    pub fn lost(&self, found: &str) -> LayoutError {
+        LayoutError::Lost { path: self.dir.join(CURRENT), found: found.to_owned() }
     }
 
     /// Quarantines a database by renaming it, so that it is never opened or removed.
-    pub fn move_aside(&self, disk: &dyn Disk, number: u64) -> Result<(), LayoutError> {
+    pub fn quarantine(&self, disk: &dyn Disk, number: u64) -> Result<(), LayoutError> {
         let path = self.state(number);
         let mut names = (0u32..).map(|n| self.dir.join(format!("unused-{STATE}{number}-{n}")));
-        let aside = names.find(|aside| !aside.exists()).unwrap_or_else(|| self.dir.join("unused"));
-        disk.rename(&path, &aside).map_err(failed("move aside", &path))
+        let target = names.find(|target| !target.exists()).unwrap_or_else(|| self.dir.join("unused"));
+        disk.rename(&path, &target).map_err(io_error("rename", &path))
     }
 
     /// Removes all databases except `keep`. They are left by a crash, a conversion or an installed snapshot.
     pub fn remove_leftovers(&self, disk: &dyn Disk, keep: u64) -> Result<(), LayoutError> {
         for number in self.states(disk)?.into_iter().filter(|number| *number != keep) {
             let path = self.state(number);
-            fs::remove_dir_all(&path).map_err(failed("remove", &path))?;
+            fs::remove_dir_all(&path).map_err(io_error("remove", &path))?;
         }
-        match fs::remove_file(self.sign()) {
+        match fs::remove_file(self.conversion_marker()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(failed("remove", &self.sign())(error))
+                Err(io_error("remove", &self.conversion_marker())(error))
             }
             _ => Ok(()),
         }
@@ -223,15 +224,15 @@ impl Layout {
 
 /// Copies and syncs a database. Table files are immutable, so they are hard-linked where possible.
 pub(super) fn copy_database(from: &Path, to: &Path) -> Result<(), LayoutError> {
-    fs::create_dir(to).map_err(failed("create", to))?;
-    for entry in fs::read_dir(from).map_err(failed("list", from))? {
-        let path = entry.map_err(failed("list", from))?.path();
+    fs::create_dir(to).map_err(io_error("create", to))?;
+    for entry in fs::read_dir(from).map_err(io_error("list", from))? {
+        let path = entry.map_err(io_error("list", from))?.path();
         let Some(name) = path.file_name() else { continue };
         let target = to.join(name);
-        let never_changes = name == "rows" || path.extension().is_some_and(|e| e == "sst" || e == "ldb");
-        let linked = never_changes && fs::hard_link(&path, &target).is_ok();
+        let is_immutable = name == "rows" || path.extension().is_some_and(|e| e == "sst" || e == "ldb");
+        let linked = is_immutable && fs::hard_link(&path, &target).is_ok();
         if !linked {
-            fs::copy(&path, &target).map_err(failed("copy", &path))?;
+            fs::copy(&path, &target).map_err(io_error("copy", &path))?;
         }
     }
     sync_tree(to)
@@ -239,13 +240,13 @@ pub(super) fn copy_database(from: &Path, to: &Path) -> Result<(), LayoutError> {
 
 /// Syncs a directory and everything in it.
 pub(super) fn sync_tree(dir: &Path) -> Result<(), LayoutError> {
-    for entry in fs::read_dir(dir).map_err(failed("list", dir))? {
-        let path = entry.map_err(failed("list", dir))?.path();
+    for entry in fs::read_dir(dir).map_err(io_error("list", dir))? {
+        let path = entry.map_err(io_error("list", dir))?.path();
         if path.is_dir() {
             sync_tree(&path)?;
         } else {
-            File::open(&path).and_then(|file| file.sync_all()).map_err(failed("sync", &path))?;
+            File::open(&path).and_then(|file| file.sync_all()).map_err(io_error("sync", &path))?;
         }
     }
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync", dir))
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
 }

@@ -5,22 +5,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_consensus::{StateError, StateMachine};
-use hay_namespace::ahead;
-use hay_namespace::apply::{apply, version_in_use};
+use hay_namespace::apply::{active_version, apply};
 use hay_namespace::command::{Op, Proposal, Reply};
-use hay_namespace::feed::query::RESTS_ON;
+use hay_namespace::feed::query::DEPENDENCY_FAMILIES;
+use hay_namespace::prefetch;
 use hay_namespace::rows::{Batch, Rows, RowsError, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{DecodeRowError, Row, STATE_VERSION, SessionRow, TokenRow};
 
-use super::at_hand::{HotRows, WriterRows};
-use super::engine::{Changes, Database, EngineError, InOrder, PathIndexMode, copy_rows};
+use super::cached_rows::{HotRows, WriterRows};
+use super::engine::bulk_load::{SortedRows, bulk_load, copy_rows};
+use super::engine::{Changes, Database, EngineError, PathIndexMode};
+use super::error::OpenStoreError;
+use super::format::check_format;
 use super::layout::{LayoutError, copy_database, sync_tree};
-use super::{OpenStoreError, Shared, check_format};
+use super::shared::Shared;
 
 /// Returns the subdirectory of a snapshot that holds its database. The name identifies the engine, which may
 /// differ between members.
-pub(super) fn snapshot_of(mode: PathIndexMode) -> &'static str {
+pub(super) fn snapshot_subdir(mode: PathIndexMode) -> &'static str {
     match mode {
         PathIndexMode::Memory => "memory",
         PathIndexMode::LevelDb => "leveldb",
@@ -34,41 +37,43 @@ pub struct Machine {
     shared: Arc<Shared>,
     hot: HotRows,
     /// The highest state-machine version that this filer supports.
-    known: u8,
+    supported_version: u8,
     /// The last batch and its changes, kept for deferred processing in [`StateMachine::rest`].
     last: Option<(Vec<Proposal>, Changes)>,
 }
 
 impl Machine {
-    pub(super) fn over(shared: Arc<Shared>) -> Self {
-        Self { shared, hot: HotRows::default(), known: STATE_VERSION, last: None }
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, hot: HotRows::default(), supported_version: STATE_VERSION, last: None }
     }
 
-    /// Makes the machine behave like a release that supports state-machine versions up to `known`.
-    pub(crate) fn knowing(self, known: u8) -> Self {
-        Self { known, ..self }
+    /// Makes the machine behave like a release that supports state-machine versions up to `supported_version`.
+    pub(crate) fn with_supported_version(self, supported_version: u8) -> Self {
+        Self { supported_version, ..self }
     }
 }
 
-fn engine(error: EngineError) -> StateError {
+fn engine_error(error: EngineError) -> StateError {
     StateError::Engine(error)
 }
 
-fn rows(error: RowsError) -> StateError {
+fn rows_error(error: RowsError) -> StateError {
     match error {
-        RowsError::Decode(error) => decode(error),
-        RowsError::Contradiction(what) => StateError::Corrupt(what),
+        RowsError::Decode(error) => decode_error(error),
+        RowsError::Contradiction(reason) => StateError::Corrupt(reason),
         RowsError::Engine(source) => StateError::Engine(source),
-        RowsError::Newer { in_use, known } => StateError::NewerVersion {
-            what: "what commands do to the metadata".to_owned(),
+        RowsError::Newer { active: in_use, supported: known } => StateError::NewerVersion {
+            what: "the metadata state machine".to_owned(),
             found: u32::from(in_use),
             known: u32::from(known),
         },
-        RowsError::NotCached => StateError::Corrupt("the writer's rows were not to be had".to_owned()),
+        RowsError::NotCached => {
+            StateError::Corrupt("unexpected cache-only read in the metadata writer".to_owned())
+        }
     }
 }
 
-fn decode(error: DecodeRowError) -> StateError {
+fn decode_error(error: DecodeRowError) -> StateError {
     match error {
         DecodeRowError::NewerVersion { row, found, known } => StateError::NewerVersion {
             what: row.to_owned(),
@@ -81,20 +86,19 @@ fn decode(error: DecodeRowError) -> StateError {
 
 /// Converts a command decoding error. The log has its own checksums, so an undecodable command comes from a
 /// newer release, not from corruption.
-fn unknown(error: DecodeRowError) -> StateError {
+fn command_error(error: DecodeRowError) -> StateError {
     match error {
         DecodeRowError::Damaged { .. } => StateError::Corrupt(
-            "the log holds a command that this program does not know: use the newer program that wrote it"
-                .to_owned(),
+            "the log contains a command that this release does not support; upgrade this program".to_owned(),
         ),
-        newer => decode(newer),
+        newer => decode_error(newer),
     }
 }
 
-fn layout(error: LayoutError) -> StateError {
+fn layout_error(error: LayoutError) -> StateError {
     match error {
-        LayoutError::Io { what, path, source } => {
-            StateError::Io { what: format!("{what} {}", path.display()), source }
+        LayoutError::Io { operation, path, source } => {
+            StateError::Io { what: format!("{operation} {}", path.display()), source }
         }
         LayoutError::Corrupt { .. } | LayoutError::Lost { .. } => StateError::Corrupt(error.to_string()),
     }
@@ -102,69 +106,69 @@ fn layout(error: LayoutError) -> StateError {
 
 /// Prefetches the rows that the commands will read, in one engine call. Each separate lookup would pass
 /// through all of the engine's files.
-fn look_ahead(batch: &Batch<'_>, proposals: &[Proposal]) -> Result<(), RowsError> {
-    let mut wanted = Vec::new();
+fn prefetch(batch: &Batch<'_>, proposals: &[Proposal]) -> Result<(), RowsError> {
+    let mut predicted = Vec::new();
     for proposal in proposals {
-        ahead::of_packed(proposal, &mut wanted);
-        let Some(command) = ahead::client(proposal) else { continue };
-        let tenant = match proposal.op.bare() {
+        prefetch::add_packed_keys(proposal, &mut predicted);
+        let Some(command) = prefetch::client_command(proposal) else { continue };
+        let tenant = match proposal.op.inner() {
             Op::ClientIn { tree, .. } => Some(*tree),
-            _ => read::<TokenRow>(batch, &keys::token(&command.token))?.map(|who| who.tenant),
+            _ => read::<TokenRow>(batch, &keys::token(&command.token))?.map(|token| token.tenant),
         };
         let Some(tenant) = tenant else { continue };
-        ahead::of_action(&command.action, tenant, &mut wanted);
-        ahead::of_copies(&command.action, &mut wanted);
+        prefetch::add_action_keys(&command.action, tenant, &mut predicted);
+        prefetch::add_new_copy_keys(&command.action, &mut predicted);
         // A command that arrives after later ones may be a duplicate, so its stored reply will be looked up.
         let session = read::<SessionRow>(batch, &keys::session(command.session))?;
         if session.is_some_and(|session| command.sequence <= session.highest) {
-            wanted.push(keys::answer(command.session, command.sequence));
+            predicted.push(keys::answer(command.session, command.sequence));
         }
     }
-    batch.look_ahead(wanted)
+    batch.prefetch(predicted)
 }
 
 impl StateMachine for Machine {
     fn applied(&self) -> Result<Option<Bytes>, StateError> {
-        Ok(self.shared.db().latest().get(&keys::applied()).map_err(rows)?.map(Bytes::from))
+        Ok(self.shared.db().latest().get(&keys::applied()).map_err(rows_error)?.map(Bytes::from))
     }
 
     fn apply(&mut self, commands: Vec<Bytes>, applied: Bytes) -> Result<Vec<Bytes>, StateError> {
-        self.rest();
+        self.after_apply();
         let db = self.shared.db();
-        let base = WriterRows::of(db.latest(), &self.hot);
-        let mut batch = Batch::over(&base).knowing(self.known);
+        let base = WriterRows::new(db.latest(), &self.hot);
+        let mut batch = Batch::over(&base).with_max_version(self.supported_version);
         let mut replies = Vec::with_capacity(commands.len());
-        let proposals = commands.iter().map(|command| Proposal::decode(command).map_err(unknown));
+        let proposals = commands.iter().map(|command| Proposal::decode(command).map_err(command_error));
         let proposals: Vec<Proposal> = proposals.collect::<Result<_, _>>()?;
         if self.shared.mode == PathIndexMode::RocksDb {
             // Use a separate `Batch`. A batch keeps only a few rows decoded, and those should be the ones
             // that its commands change.
-            look_ahead(&Batch::over(&base), &proposals).map_err(rows)?;
+            prefetch(&Batch::over(&base), &proposals).map_err(rows_error)?;
         }
         for proposal in &proposals {
-            let reply: Reply = apply(&mut batch, proposal).map_err(rows)?;
+            let reply: Reply = apply(&mut batch, proposal).map_err(rows_error)?;
             replies.push(Bytes::from(reply.encode()));
         }
         let mut changes = batch.into_changes();
         changes.insert(keys::applied(), Some(applied.to_vec()));
         drop(base);
         // Invalidate before any reply is sent, so that a request after a revocation sees it.
-        let shut = self.shared.known.shut(changes.keys());
+        let is_invalidated = self.shared.cache.invalidate(changes.keys());
         if let Err(error) = db.write(&changes) {
             // The write may or may not have happened, so no cached row can be trusted.
             self.hot.clear();
-            return Err(engine(error));
+            return Err(engine_error(error));
         }
-        if shut {
-            self.shared.known.open();
+        if is_invalidated {
+            self.shared.cache.enable();
         }
-        let awaited = RESTS_ON.into_iter().flat_map(|family| changes.range(keys::all(family)));
-        self.shared.awaited.tell(awaited.map(|(key, value)| (key, value.as_deref())));
+        let watches = DEPENDENCY_FAMILIES.into_iter().flat_map(|family| changes.range(keys::all(family)));
+        self.shared.watches.report(watches.map(|(key, value)| (key, value.as_deref())));
         self.last = Some((proposals, changes));
         Ok(replies)
     }
 
-    fn rest(&mut self) {
+    fn after_apply(&mut self) {
         let Some((_, changes)) = self.last.take() else { return };
         for (key, value) in &changes {
             self.hot.changed(key, value.as_deref());
@@ -174,9 +178,9 @@ impl StateMachine for Machine {
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
         let db = self.shared.db();
         // Flush explicitly, because the copy may choose not to, and the log is purged below this snapshot.
-        db.flush().map_err(engine)?;
-        db.copy_to(&dir.join(snapshot_of(self.shared.mode))).map_err(engine)?;
-        sync_tree(dir).map_err(layout)
+        db.flush().map_err(engine_error)?;
+        db.copy_to(&dir.join(snapshot_subdir(self.shared.mode))).map_err(engine_error)?;
+        sync_tree(dir).map_err(layout_error)
     }
 
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError> {
@@ -185,31 +189,31 @@ impl StateMachine for Machine {
         let shared = &self.shared;
         let before = *shared.number.lock();
         // Remove leftovers of an earlier attempt, or a replaced database that queries were still reading.
-        shared.layout.remove_leftovers(shared.disk.as_ref(), before).map_err(layout)?;
+        shared.layout.remove_leftovers(shared.disk.as_ref(), before).map_err(layout_error)?;
         let number = before + 1;
         let target = shared.layout.state(number);
-        let db = self.taken_over(dir, &target)?;
+        let db = self.import_snapshot(dir, &target)?;
         check_format(&db, &target).map_err(|error| match error {
             OpenStoreError::Format { found, known, .. } => {
                 StateError::NewerVersion { what: target.display().to_string(), found, known }
             }
             other => StateError::Corrupt(other.to_string()),
         })?;
-        version_in_use(&db.latest(), self.known).map_err(rows)?;
-        db.write(&Changes::from([(keys::applied(), Some(applied.to_vec()))])).map_err(engine)?;
-        db.flush().map_err(engine)?;
-        shared.layout.publish(shared.disk.as_ref(), number, shared.mode).map_err(layout)?;
-        shared.known.shut_all();
+        active_version(&db.latest(), self.supported_version).map_err(rows_error)?;
+        db.write(&Changes::from([(keys::applied(), Some(applied.to_vec()))])).map_err(engine_error)?;
+        db.flush().map_err(engine_error)?;
+        shared.layout.publish(shared.disk.as_ref(), number, shared.mode).map_err(layout_error)?;
+        shared.cache.invalidate_all();
         let old = std::mem::replace(&mut *shared.db.write(), Arc::new(db));
-        shared.known.open();
-        shared.awaited.ring_all();
+        shared.cache.enable();
+        shared.watches.wake_all();
         *shared.number.lock() = number;
         // Remove the old database now, because a lagging member receives snapshot after snapshot and would
         // fill its disk. If queries still read it, it stays until the next installation.
         if Arc::into_inner(old).map(drop).is_some()
             && let Err(error) = shared.layout.remove_leftovers(shared.disk.as_ref(), number)
         {
-            tracing::warn!(%error, "the database before the snapshot could not be removed; the next start does it");
+            tracing::warn!(%error, "cannot remove the replaced database; the next start will retry");
         }
         Ok(())
     }
@@ -221,25 +225,26 @@ impl Machine {
     ///
     /// # Errors
     /// After an engine error, some of the rows may have been loaded.
-    pub fn load(&self, parts: Vec<InOrder>) -> Result<(), StateError> {
-        self.shared.db().load(parts).map_err(engine)
+    pub fn load(&self, parts: Vec<SortedRows>) -> Result<(), StateError> {
+        bulk_load(&self.shared.db(), parts).map_err(engine_error)
     }
 
     /// Copies the snapshot in `dir` to `target`, converting it to this machine's engine if necessary, and
     /// opens it.
-    fn taken_over(&self, dir: &Path, target: &Path) -> Result<Database, StateError> {
+    fn import_snapshot(&self, dir: &Path, target: &Path) -> Result<Database, StateError> {
         let shared = &self.shared;
-        let open = || Database::open(shared.mode, target, &shared.blocks).map_err(engine);
-        let there = |mode: &PathIndexMode| dir.join(snapshot_of(*mode)).exists();
-        match PathIndexMode::ALL.into_iter().find(there) {
+        let open = || Database::open(shared.mode, target, &shared.blocks).map_err(engine_error);
+        let exists = |mode: &PathIndexMode| dir.join(snapshot_subdir(*mode)).exists();
+        match PathIndexMode::ALL.into_iter().find(exists) {
             Some(mode) if mode != shared.mode => {
-                let theirs = Database::open_to_read(mode, &dir.join(snapshot_of(mode))).map_err(engine)?;
+                let source =
+                    Database::open_read_only(mode, &dir.join(snapshot_subdir(mode))).map_err(engine_error)?;
                 let db = open()?;
-                copy_rows(&theirs, &db, None, &mut |_| ()).map_err(rows)?;
+                copy_rows(&source, &db, None, &mut |_| ()).map_err(rows_error)?;
                 Ok(db)
             }
             _ => {
-                copy_database(&dir.join(snapshot_of(shared.mode)), target).map_err(layout)?;
+                copy_database(&dir.join(snapshot_subdir(shared.mode)), target).map_err(layout_error)?;
                 open()
             }
         }
@@ -261,9 +266,9 @@ mod tests {
 
     /// An empty store that records the prefetched keys.
     #[derive(Default)]
-    struct Asked(RefCell<Vec<Key>>);
+    struct PrefetchRecorder(RefCell<Vec<Key>>);
 
-    impl Rows for Asked {
+    impl Rows for PrefetchRecorder {
         fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
             Ok(None)
         }
@@ -272,14 +277,14 @@ mod tests {
             Ok(())
         }
 
-        fn look_ahead(&self, keys: Vec<Key>) -> Result<(), RowsError> {
+        fn prefetch(&self, keys: Vec<Key>) -> Result<(), RowsError> {
             self.0.borrow_mut().extend(keys);
             Ok(())
         }
     }
 
     #[test]
-    fn the_copies_of_a_pack_are_asked_for_together() {
+    fn packed_copies_are_prefetched() {
         let packed = |n: u8| Packed {
             hash: ContentHash([n; 32]),
             number: n.into(),
@@ -293,9 +298,9 @@ mod tests {
             spare: CopyId::from_random(100),
         };
         let all: Vec<Packed> = (0..3).map(packed).collect();
-        let wanted: Vec<Key> = all.iter().map(|one| keys::copy(&one.hash, one.copy.id)).collect();
-        let rows = Asked::default();
-        look_ahead(&Batch::over(&rows), &[Proposal { wall_ms: 5, op: Op::Pack { packed: all } }]).unwrap();
-        assert_eq!(rows.0.into_inner(), wanted);
+        let predicted: Vec<Key> = all.iter().map(|one| keys::copy(&one.hash, one.copy.id)).collect();
+        let rows = PrefetchRecorder::default();
+        prefetch(&Batch::over(&rows), &[Proposal { wall_ms: 5, op: Op::Pack { packed: all } }]).unwrap();
+        assert_eq!(rows.0.into_inner(), predicted);
     }
 }

@@ -7,11 +7,11 @@ use hay_namespace::apply::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
 use tokio::sync::Semaphore;
 
-use super::Shared;
-use super::at_hand::SnapshotRows;
-use super::engine::Tier;
-use crate::awaited::Awaited;
+use super::cached_rows::SnapshotRows;
+use super::engine::ReadMode;
+use super::shared::Shared;
 use crate::limits::METADATA_READS_MAX;
+use crate::row_watch::RowWatches;
 
 /// Reads the metadata, each query in one snapshot. Cheap to clone.
 #[derive(Clone)]
@@ -27,28 +27,28 @@ pub enum Effort {
     Small,
     /// Reads a few rows without a snapshot, which would cost more than the reads. Only for advisory checks
     /// that a command repeats.
-    Advice,
+    Advisory,
     /// Reads so many rows that it would stall the async thread even if all were in memory.
     Large,
 }
 
 impl Reader {
-    pub(super) fn over(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self { shared, threads: Arc::new(Semaphore::new(METADATA_READS_MAX)) }
     }
 
     /// Returns the watched rows. The writer notifies their watchers after each write.
-    pub(crate) fn awaited(&self) -> &Awaited {
-        &self.shared.awaited
+    pub(crate) fn watches(&self) -> &RowWatches {
+        &self.shared.watches
     }
 
     /// Takes all thread permits, so that queries not served from memory block.
     #[cfg(test)]
-    pub(crate) async fn occupy(&self) -> tokio::sync::OwnedSemaphorePermit {
+    pub(crate) async fn block_reads(&self) -> tokio::sync::OwnedSemaphorePermit {
         self.threads.clone().acquire_many_owned(METADATA_READS_MAX as u32).await.unwrap()
     }
 
-    /// Runs `query` on one snapshot, except with [`Effort::Advice`]. It may run twice: first from memory
+    /// Runs `query` on one snapshot, except with [`Effort::Advisory`]. It may run twice: first from memory
     /// only, then with disk access on a new snapshot.
     ///
     /// # Errors
@@ -60,10 +60,10 @@ impl Reader {
     {
         if effort != Effort::Large {
             let view = self.shared.view();
-            let rows = if effort == Effort::Advice {
-                SnapshotRows::passing(&view, Tier::Memory)
+            let rows = if effort == Effort::Advisory {
+                SnapshotRows::without_snapshot(&view, ReadMode::Memory)
             } else {
-                SnapshotRows::of(&view, Tier::Memory)
+                SnapshotRows::new(&view, ReadMode::Memory)
             };
             match query(&rows) {
                 Err(Refusal::Rows(RowsError::NotCached)) => {}
@@ -71,10 +71,10 @@ impl Reader {
             }
         }
         // Boxed because this path is rare and would enlarge the future, which is copied when moved.
-        Box::pin(self.on_a_thread(query)).await
+        Box::pin(self.query_on_thread(query)).await
     }
 
-    async fn on_a_thread<T, Q>(&self, query: Q) -> Result<T, Failure>
+    async fn query_on_thread<T, Q>(&self, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
@@ -89,13 +89,13 @@ impl Reader {
         let work = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let view = shared.view();
-            query(&SnapshotRows::of(&view, Tier::Disk))
+            query(&SnapshotRows::new(&view, ReadMode::Disk))
         });
         match work.await {
             Ok(result) => result.map_err(to_failure),
             Err(error) => {
-                tracing::error!(%error, "a metadata query ended early");
-                Err(Failure::new(ErrorCode::Internal, "a metadata query ended early: see the filer's log"))
+                tracing::error!(%error, "metadata query panicked or was cancelled");
+                Err(Failure::new(ErrorCode::Internal, "the metadata query was aborted; see the filer's log"))
             }
         }
     }
@@ -106,14 +106,15 @@ pub fn to_failure(refusal: Refusal) -> Failure {
     match refusal {
         Refusal::Failure(failure) => failure,
         Refusal::Rows(error) => {
-            tracing::error!(%error, source = ?std::error::Error::source(&error), "metadata can't be read");
+            let source = std::error::Error::source(&error).map(tracing::field::display);
+            tracing::error!(%error, source, "cannot read metadata");
             let code = match error {
                 RowsError::Decode(_) | RowsError::Contradiction(_) => ErrorCode::Corrupt,
                 RowsError::NotCached | RowsError::Engine(_) => ErrorCode::Internal,
                 // A filer of a newer release can read these rows.
                 RowsError::Newer { .. } => ErrorCode::Unavailable,
             };
-            Failure::new(code, format!("the metadata can't be read: {error}"))
+            Failure::new(code, format!("cannot read the metadata: {error}"))
         }
     }
 }

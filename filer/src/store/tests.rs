@@ -1,46 +1,49 @@
+mod access_cache;
 mod conversions;
 mod crashes;
-mod deleted;
 mod group;
-mod sights;
+mod per_tenant;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hay_common::clock::SystemClock;
-use hay_common::disk::RealDisk;
+use hay_common::disk::{Disk, RealDisk};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, SessionId};
 use hay_consensus::StateMachine;
 use hay_namespace::apply::Refusal;
 use hay_namespace::command::*;
 use hay_namespace::model::*;
-use hay_namespace::query::{self, WantedChunks};
-use hay_namespace::rows::{MemoryRows, Order, Rows, first};
+use hay_namespace::query::{self, ChunkRange};
+use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, first};
+use hay_namespace::schema::keys;
 use hay_namespace::schema::values::*;
 
-use super::at_hand::SnapshotRows;
-use super::engine::Tier;
+use super::cached_rows::SnapshotRows;
+use super::engine::{BlockCache, Changes, Database, ReadMode};
+use super::shared::Shared;
 use super::*;
 
 /// A state machine and the log to replay into it.
-struct Stored {
+struct TestStore {
     mode: PathIndexMode,
     dir: PathBuf,
     machine: Option<(Machine, Reader)>,
     log: Vec<bytes::Bytes>,
 }
 
-fn opened(mode: PathIndexMode, dir: &Path) -> Result<(Machine, Reader), OpenStoreError> {
+fn open_store(mode: PathIndexMode, dir: &Path) -> Result<(Machine, Reader), OpenStoreError> {
     open(dir, mode, 8 << 20, RealDisk::shared())
 }
 
-impl Stored {
+impl TestStore {
     fn open(dir: &Path) -> Self {
         Self::open_in(PathIndexMode::RocksDb, dir)
     }
 
     fn open_in(mode: PathIndexMode, dir: &Path) -> Self {
-        let machine = Some(opened(mode, dir).unwrap());
+        let machine = Some(open_store(mode, dir).unwrap());
         Self { mode, dir: dir.to_owned(), machine, log: Vec::new() }
     }
 
@@ -66,17 +69,17 @@ impl Stored {
     }
 
     /// Applies a command and returns its reply and the number of tombstones that RocksDB skipped for it.
-    fn counted(&mut self, op: Op) -> (Reply, u64) {
+    fn apply_counting(&mut self, op: Op) -> (Reply, u64) {
         use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
         let from = self.log.len();
         self.log.push(encode(&Proposal { wall_ms: START_MS, op }));
         set_perf_stats(PerfStatsLevel::EnableCount);
-        let mut counted = PerfContext::default();
-        counted.reset();
+        let mut apply_counting = PerfContext::default();
+        apply_counting.reset();
         let reply = self.apply_log(from).remove(0);
-        let passed = counted.metric(PerfMetric::InternalDeleteSkippedCount);
+        let skipped = apply_counting.metric(PerfMetric::InternalDeleteSkippedCount);
         set_perf_stats(PerfStatsLevel::Disable);
-        (reply, passed)
+        (reply, skipped)
     }
 }
 
@@ -125,7 +128,7 @@ fn crash_copy(from: &Path, to: &Path) {
     }
 }
 
-impl Engine for Stored {
+impl Engine for TestStore {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
         let from = self.log.len();
         self.log.extend(proposals.iter().map(encode));
@@ -137,9 +140,9 @@ impl Engine for Stored {
         replies
     }
 
-    fn read(&self, look: &mut dyn FnMut(&dyn Rows)) {
+    fn read(&self, query: &mut dyn FnMut(&dyn Rows)) {
         let view = self.machine.as_ref().unwrap().1.shared.view();
-        look(&SnapshotRows::of(&view, Tier::Disk));
+        query(&SnapshotRows::new(&view, ReadMode::Disk));
     }
 
     fn restart(&mut self, crash: bool) {
@@ -151,23 +154,23 @@ impl Engine for Stored {
             std::fs::rename(&next, &self.dir).unwrap();
         }
         self.machine = None;
-        self.machine = Some(opened(self.mode, &self.dir).unwrap());
+        self.machine = Some(open_store(self.mode, &self.dir).unwrap());
         let applied = self.applied();
         assert!(applied <= self.log.len());
         let keeps_all = !crash && self.mode != PathIndexMode::Memory;
-        assert!(!keeps_all || applied == self.log.len(), "a clean end keeps everything");
+        assert!(!keeps_all || applied == self.log.len(), "a clean shutdown loses nothing");
         self.apply_log(applied);
     }
 }
 
 /// Runs the same random histories on every engine, checking each reply against the reference model.
-fn lives_random_histories(mode: PathIndexMode) {
+fn run_random_histories(mode: PathIndexMode) {
     let mut operations = 0;
     let seeds = hay_simulated_disk::seed_count(32) as usize;
     for seed in (1000..).take(seeds) {
         let run = std::panic::catch_unwind(|| {
             let dir = tempfile::tempdir().unwrap();
-            let mut stored = Stored::open_in(mode, &dir.path().join("filer"));
+            let mut stored = TestStore::open_in(mode, &dir.path().join("filer"));
             let mut history = History::new(&mut stored, seed);
             history.run(120);
             history.finish();
@@ -179,23 +182,23 @@ fn lives_random_histories(mode: PathIndexMode) {
 }
 
 #[test]
-fn random_histories_agree_with_the_reference_in_memory() {
-    lives_random_histories(PathIndexMode::Memory);
+fn random_histories_match_the_model_on_memory() {
+    run_random_histories(PathIndexMode::Memory);
 }
 
 #[test]
-fn random_histories_agree_with_the_reference_in_leveldb() {
-    lives_random_histories(PathIndexMode::LevelDb);
+fn random_histories_match_the_model_on_leveldb() {
+    run_random_histories(PathIndexMode::LevelDb);
 }
 
 #[test]
-fn random_histories_agree_with_the_reference_in_rocksdb() {
-    lives_random_histories(PathIndexMode::RocksDb);
+fn random_histories_match_the_model_on_rocksdb() {
+    run_random_histories(PathIndexMode::RocksDb);
 }
 
 #[test]
-fn random_histories_agree_with_the_reference_where_tenants_have_files_of_their_own() {
-    lives_random_histories(PathIndexMode::RocksDbPerTenant);
+fn random_histories_match_the_model_on_per_tenant_rocksdb() {
+    run_random_histories(PathIndexMode::RocksDbPerTenant);
 }
 
 fn commands(count: u64) -> Vec<Proposal> {
@@ -203,108 +206,113 @@ fn commands(count: u64) -> Vec<Proposal> {
     let mut all =
         vec![bootstrap(), Proposal { wall_ms: START_MS, op: Op::OpenSessions { sessions: vec![session] } }];
     all.extend((1..=count).map(|n| {
-        let wanted = put(&format!("d{}/{n}", n % 7), with_copy(n, u128::from(n) + 100));
-        let command = ClientCommand { token: TOKEN, session, sequence: n, action: Action::PutFile(wanted) };
+        let put_file = put(&format!("d{}/{n}", n % 7), with_copy(n, u128::from(n) + 100));
+        let command = ClientCommand { token: TOKEN, session, sequence: n, action: Action::PutFile(put_file) };
         Proposal { wall_ms: START_MS + n, op: Op::Client(command) }
     }));
     all
 }
 
 #[test]
-fn tenants_share_on_all_engines() {
+fn sharing_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        market::tenants_share(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        multi_tenant::check_shares(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn tenants_are_charged_on_all_engines() {
+fn charging_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        charged::tenants_are_charged(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        charging_suite::check_charging(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 /// Each crash keeps only what the engine had flushed.
 #[test]
-fn tenants_trade_on_all_engines_through_crashes() {
+fn random_sharing_with_crashes_on_all_engines() {
     for (mode, seed) in PathIndexMode::ALL.into_iter().zip(100..) {
         let dir = tempfile::tempdir().unwrap();
         println!("{mode}, seed {seed}");
-        trade::trades(&mut Stored::open_in(mode, &dir.path().join("filer")), seed, 120);
+        sharing_history::run_sharing_history(
+            &mut TestStore::open_in(mode, &dir.path().join("filer")),
+            seed,
+            120,
+        );
     }
 }
 
 #[test]
-fn files_are_cut_on_all_engines() {
+fn chunking_policies_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        chunked::files_are_cut(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        chunking_suite::check_chunking(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn tenants_encrypt_on_all_engines() {
+fn encryption_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        encrypted::tenants_encrypt(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        encryption_suite::check_encryption(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn tenants_link_to_each_other_on_all_engines() {
+fn links_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        linked::tenants_link(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        link_suite::check_links(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn tenants_use_a_space_on_all_engines() {
+fn shared_namespaces_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        spaces::tenants_use_a_space(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        namespace_suite::check_shared_namespaces(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn files_come_by_several_requests_on_all_engines() {
+fn resumable_uploads_on_all_engines() {
     for (mode, seed) in PathIndexMode::ALL.into_iter().zip(100..) {
         let dir = tempfile::tempdir().unwrap();
-        uploading::Uploads::new(&mut Stored::open_in(mode, &dir.path().join("filer")), seed).run(150);
+        upload_history::UploadHistory::new(&mut TestStore::open_in(mode, &dir.path().join("filer")), seed)
+            .run(150);
     }
 }
 
 #[test]
-fn large_files_fold_on_all_engines() {
+fn manifest_dedup_on_all_engines() {
     for (mode, seed) in PathIndexMode::ALL.into_iter().zip(300..) {
         let dir = tempfile::tempdir().unwrap();
-        folded::large_files_fold(&mut Stored::open_in(mode, &dir.path().join("filer")), seed, 25);
+        leaf_suite::run_leaf_history(&mut TestStore::open_in(mode, &dir.path().join("filer")), seed, 25);
     }
 }
 
 #[test]
-fn files_are_made_of_others_on_all_engines() {
+fn compose_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        composed::files_are_made_of_others(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        compose_suite::check_compose(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn tenants_have_users_on_all_engines() {
+fn users_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        staff::lets_users_in(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        principal_suite::check_principals(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
 #[test]
-fn all_engines_keep_an_audit_log() {
+fn audit_log_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        audited::keeps_an_audit_log(&mut Stored::open_in(mode, &dir.path().join("filer")));
+        audit_suite::check_audit_log(&mut TestStore::open_in(mode, &dir.path().join("filer")));
     }
 }
 
@@ -314,58 +322,61 @@ fn all_engines_hold_the_same_rows() {
     let replies: Vec<_> = commands(200).chunks(17).map(|batch| Engine::apply(&mut memory, batch)).collect();
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        let mut stored = Stored::open_in(mode, &dir.path().join("filer"));
+        let mut stored = TestStore::open_in(mode, &dir.path().join("filer"));
         assert!(commands(200).chunks(17).map(|batch| stored.apply(batch)).eq(replies.iter().cloned()));
         assert_eq!(dump(&stored), dump(&memory), "{mode}");
     }
 }
 
 #[test]
-fn a_snapshot_is_durable_whole_and_can_be_installed() {
+fn snapshot_is_durable_and_installs_on_any_engine() {
     for mode in PathIndexMode::ALL {
         // Also install it on a member with a different engine.
         for other in PathIndexMode::ALL {
-            is_installed(mode, other);
+            check_install(mode, other);
         }
     }
 }
 
-fn is_installed(mode: PathIndexMode, other: PathIndexMode) {
+fn check_install(mode: PathIndexMode, other: PathIndexMode) {
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open_in(mode, &dir.path().join("filer"));
+    let mut store = TestStore::open_in(mode, &dir.path().join("filer"));
     let all = commands(300);
-    rocks.apply(&all[..203]);
-    let at_snapshot = dump(&rocks);
+    store.apply(&all[..203]);
+    let at_snapshot = dump(&store);
     let snapshot = dir.path().join("snapshot");
     std::fs::create_dir(&snapshot).unwrap();
-    rocks.machine().snapshot(&snapshot).unwrap();
+    store.machine().snapshot(&snapshot).unwrap();
     // The log is purged below the snapshot, so a crash right after it must lose nothing that it covers.
     let crashed = dir.path().join("crashed");
-    crash_copy(&rocks.dir, &crashed);
-    let crashed = Stored::open_in(mode, &crashed);
+    crash_copy(&store.dir, &crashed);
+    let crashed = TestStore::open_in(mode, &crashed);
     assert_eq!((crashed.applied(), dump(&crashed)), (203, at_snapshot.clone()));
-    rocks.apply(&all[203..]);
-    let whole = dump(&rocks);
-    rocks.restart(true);
-    assert_eq!(dump(&rocks), whole);
+    store.apply(&all[203..]);
+    let all_rows = dump(&store);
+    store.restart(true);
+    assert_eq!(dump(&store), all_rows);
     // Another member installs the snapshot over its own state, and keeps it across a crash.
-    let mut other = Stored::open_in(other, &dir.path().join("other"));
+    let mut other = TestStore::open_in(other, &dir.path().join("other"));
     other.apply(&all[..20]);
     let reader = other.machine.as_ref().unwrap().1.clone();
     let applied = bytes::Bytes::copy_from_slice(&203u64.to_be_bytes());
     other.machine().install(&snapshot, applied.clone()).unwrap();
     assert_eq!(dump(&other), at_snapshot);
-    assert!(Arc::ptr_eq(&reader.shared, &other.machine.as_ref().unwrap().1.shared), "readers follow");
+    assert!(
+        Arc::ptr_eq(&reader.shared, &other.machine.as_ref().unwrap().1.shared),
+        "existing readers see the installed database"
+    );
     // A crash also ends the readers.
     drop(reader);
-    other.log = rocks.log[..203].to_vec();
+    other.log = store.log[..203].to_vec();
     other.restart(true);
     assert_eq!((other.applied(), dump(&other)), (203, at_snapshot.clone()));
     // A second installation shows that the snapshot itself is unchanged.
     other.machine().install(&snapshot, applied).unwrap();
     let replies = other.apply(&all[203..]);
     assert!(replies.iter().all(|r| matches!(r, Reply::Client(Ok(_)))));
-    assert_eq!(dump(&other), whole);
+    assert_eq!(dump(&other), all_rows);
     let left: Vec<_> =
         std::fs::read_dir(dir.path().join("other")).unwrap().map(|e| e.unwrap().file_name()).collect();
     let databases = left.iter().filter(|name| name.to_str().unwrap().starts_with("state-"));
@@ -373,18 +384,18 @@ fn is_installed(mode: PathIndexMode, other: PathIndexMode) {
 }
 
 #[test]
-fn an_unknown_format_is_refused_and_left_alone() {
+fn unknown_format_is_refused_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    drop(Stored::open(&path));
+    drop(TestStore::open(&path));
     let rewrite = |value: Option<Vec<u8>>| {
         let db =
-            Database::open(PathIndexMode::RocksDb, &path.join("state-1"), &Blocks::new(1 << 20)).unwrap();
+            Database::open(PathIndexMode::RocksDb, &path.join("state-1"), &BlockCache::new(1 << 20)).unwrap();
         db.write(&Changes::from([(keys::format(), value)])).unwrap();
     };
-    let refused = |wanted: u32| match opened(PathIndexMode::RocksDb, &path) {
+    let refused = |expected: u32| match open_store(PathIndexMode::RocksDb, &path) {
         Err(OpenStoreError::Format { found, known, .. }) => {
-            assert_eq!((found, known), (wanted, FORMAT_VERSION))
+            assert_eq!((found, known), (expected, FORMAT_VERSION))
         }
         other => panic!("{:?}", other.err()),
     };
@@ -395,172 +406,184 @@ fn an_unknown_format_is_refused_and_left_alone() {
     rewrite(None);
     refused(0);
     rewrite(Some(FormatRow { version: FORMAT_VERSION }.encode()));
-    drop(Stored::open(&path));
+    drop(TestStore::open(&path));
     std::fs::write(path.join("current"), "nonsense").unwrap();
-    let error = opened(PathIndexMode::RocksDb, &path).err().unwrap();
+    let error = open_store(PathIndexMode::RocksDb, &path).err().unwrap();
     assert!(matches!(error, OpenStoreError::Layout(LayoutError::Corrupt { .. })), "{error}");
 }
 
 #[test]
-fn a_command_of_a_newer_program_stops_the_group() {
+fn command_of_a_newer_release_stops_the_machine() {
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open(&dir.path().join("filer"));
+    let mut store = TestStore::open(&dir.path().join("filer"));
     let mut command = encode(&bootstrap()).to_vec();
     command[0] = 2;
-    let result = rocks.machine().apply(vec![command.into()], bytes::Bytes::from_static(b"x"));
+    let result = store.machine().apply(vec![command.into()], bytes::Bytes::from_static(b"x"));
     assert!(matches!(result, Err(hay_consensus::StateError::NewerVersion { .. })), "{result:?}");
     // A known encoding version with an unknown command kind.
-    let later = rocks
+    let later = store
         .machine()
         .apply(vec![bytes::Bytes::from_static(&[1, 5, 0x7f])], bytes::Bytes::from_static(b"x"));
-    assert!(later.unwrap_err().to_string().contains("newer program"));
-    assert_eq!(rocks.machine().applied().unwrap(), None, "nothing of it was written");
+    assert!(later.unwrap_err().to_string().contains("upgrade this program"));
+    assert_eq!(store.machine().applied().unwrap(), None, "nothing was applied");
 }
 
 #[tokio::test]
-async fn what_is_not_in_memory_is_read_by_a_thread_that_may_wait() {
+async fn cache_miss_reruns_the_query_on_a_blocking_thread() {
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open(&dir.path().join("filer"));
-    rocks.apply(&commands(500));
-    rocks.restart(false);
-    let reader = rocks.machine.as_ref().unwrap().1.clone();
+    let mut store = TestStore::open(&dir.path().join("filer"));
+    store.apply(&commands(500));
+    store.restart(false);
+    let reader = store.machine.as_ref().unwrap().1.clone();
     // After a restart, the block cache is empty.
     {
         let view = reader.shared.view();
-        let wanted = WantedChunks::default();
-        let cold = query::resolve(&SnapshotRows::of(&view, Tier::Memory), &TOKEN, "d3/3", wanted);
+        let chunk_range = ChunkRange::default();
+        let cold = query::resolve(&SnapshotRows::new(&view, ReadMode::Memory), &TOKEN, "d3/3", chunk_range);
         assert!(matches!(cold, Err(Refusal::Rows(RowsError::NotCached))), "{cold:?}");
     }
-    let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
-    let (entry, chunks) =
-        reader.query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, "d3/3", wanted)).await.unwrap();
+    let chunk_range = ChunkRange { count: 1, ..ChunkRange::default() };
+    let (entry, chunks) = reader
+        .query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, "d3/3", chunk_range))
+        .await
+        .unwrap();
     assert_eq!((entry.size, chunks.len()), (103, 1));
     let view = reader.shared.view();
-    let warm = query::resolve(&SnapshotRows::of(&view, Tier::Memory), &TOKEN, "d3/3", wanted);
+    let warm = query::resolve(&SnapshotRows::new(&view, ReadMode::Memory), &TOKEN, "d3/3", chunk_range);
     assert!(warm.is_ok(), "{warm:?}");
 }
 
 #[tokio::test]
-async fn queries_are_of_one_moment_and_advice_is_not() {
+async fn only_advisory_queries_skip_the_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let (_machine, reader) = opened(PathIndexMode::RocksDb, dir.path()).unwrap();
-    for (effort, later) in [(Effort::Small, 1), (Effort::Advice, 2)] {
+    let (_machine, reader) = open_store(PathIndexMode::RocksDb, dir.path()).unwrap();
+    for (effort, later) in [(Effort::Small, 1), (Effort::Advisory, 2)] {
         let (shared, key) = (reader.shared.clone(), keys::usage(tenant()));
         let write = move |n: u8| {
             let changes = Changes::from([(keys::usage(tenant()), Some(vec![n]))]);
             shared.db().write(&changes).unwrap();
         };
         write(1);
-        let look = move |rows: &dyn Rows| -> Result<_, Refusal> {
+        let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
             let before = rows.get(&key)?;
             write(2);
             Ok((before, rows.get(&key)?))
         };
-        let seen = reader.query(effort, look).await.unwrap();
+        let seen = reader.query(effort, query).await.unwrap();
         assert_eq!(seen, (Some(vec![1]), Some(vec![later])), "{effort:?}");
     }
 }
 
 #[test]
-fn prints_what_a_put_and_a_resolve_cost() {
+fn prints_put_and_resolve_latency() {
     let clock = SystemClock::shared();
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open(&dir.path().join("filer"));
+    let mut store = TestStore::open(&dir.path().join("filer"));
     let all = commands(20_000);
     let start = clock.monotonic();
     for (n, batch) in all.chunks(16).enumerate() {
         let commands = batch.iter().map(encode).collect();
-        rocks.machine().apply(commands, bytes::Bytes::copy_from_slice(&n.to_be_bytes())).unwrap();
+        store.machine().apply(commands, bytes::Bytes::copy_from_slice(&n.to_be_bytes())).unwrap();
     }
     let each = (clock.monotonic() - start).as_nanos() / 20_000;
     println!("apply of a put, 16 a batch: {each} ns");
-    let view = rocks.machine.as_ref().unwrap().1.shared.view();
-    let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
+    let view = store.machine.as_ref().unwrap().1.shared.view();
+    let chunk_range = ChunkRange { count: 1, ..ChunkRange::default() };
     for n in 1..=20_000u64 {
-        query::resolve(&SnapshotRows::of(&view, Tier::Disk), &TOKEN, &format!("d{}/{n}", n % 7), wanted)
-            .unwrap();
+        query::resolve(
+            &SnapshotRows::new(&view, ReadMode::Disk),
+            &TOKEN,
+            &format!("d{}/{n}", n % 7),
+            chunk_range,
+        )
+        .unwrap();
     }
     let start = clock.monotonic();
     for n in 1..=20_000u64 {
         let n = n * 7919 % 20_000 + 1;
-        let rows = SnapshotRows::of(&view, Tier::Disk);
-        query::resolve(&rows, &TOKEN, &format!("d{}/{n}", n % 7), wanted).unwrap();
+        let rows = SnapshotRows::new(&view, ReadMode::Disk);
+        query::resolve(&rows, &TOKEN, &format!("d{}/{n}", n % 7), chunk_range).unwrap();
     }
     let each = (clock.monotonic() - start).as_nanos() / 20_000;
     println!("resolve with one chunk: {each} ns");
-    audit(&rocks);
+    audit(&store);
 }
 
 /// Rewrites the token's row with the same sequence of steps as the state machine.
 fn rewrite_token(shared: &Shared, row: Option<Vec<u8>>, meanwhile: impl FnOnce()) {
     let changes = Changes::from([(keys::token(&TOKEN), row)]);
-    assert!(shared.known.shut(changes.keys()));
+    assert!(shared.cache.invalidate(changes.keys()));
     shared.db().write(&changes).unwrap();
     meanwhile();
-    shared.known.open();
+    shared.cache.enable();
 }
 
 #[test]
-fn a_revoked_token_is_at_hand_for_nobody() {
+fn revoked_token_leaves_the_cache() {
     // The memory engine is excluded, because an open snapshot blocks its writes.
     for mode in [PathIndexMode::LevelDb, PathIndexMode::RocksDb] {
-        is_revoked(mode);
+        check_revocation(mode);
     }
 }
 
-fn is_revoked(mode: PathIndexMode) {
+fn check_revocation(mode: PathIndexMode) {
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open_in(mode, &dir.path().join("filer"));
-    rocks.apply(&commands(3));
-    let shared = rocks.machine.as_ref().unwrap().1.shared.clone();
+    let mut store = TestStore::open_in(mode, &dir.path().join("filer"));
+    store.apply(&commands(3));
+    let shared = store.machine.as_ref().unwrap().1.shared.clone();
     let key = keys::token(&TOKEN);
-    let at_hand = || shared.known.get(shared.known.pass(), &key);
-    assert_eq!(at_hand(), None);
+    let cached = || shared.cache.get(shared.cache.cache_token(), &key);
+    assert_eq!(cached(), None);
     let view = shared.view();
-    let early = SnapshotRows::of(&view, Tier::Disk);
+    let early = SnapshotRows::new(&view, ReadMode::Disk);
     let row = early.get(&key).unwrap().unwrap();
-    assert_eq!(at_hand(), Some(row.clone()), "a miss fills it");
+    assert_eq!(cached(), Some(row.clone()), "a miss fills the cache");
     let mut during = None;
     rewrite_token(&shared, None, || {
         // Between the write and the reply, new snapshots see the write, and an older snapshot cannot refill
         // the cache.
         let view = shared.view();
-        assert_eq!(SnapshotRows::of(&view, Tier::Disk).get(&key).unwrap(), None);
-        assert_eq!(early.get(&key).unwrap(), Some(row.clone()), "its own snapshot");
+        assert_eq!(SnapshotRows::new(&view, ReadMode::Disk).get(&key).unwrap(), None);
+        assert_eq!(early.get(&key).unwrap(), Some(row.clone()), "a reader sees its own snapshot");
         during = Some(view);
     });
-    assert_eq!(early.get(&key).unwrap(), Some(row.clone()), "its own snapshot");
-    assert_eq!(at_hand(), None, "a reader that read before the write put nothing back");
+    assert_eq!(early.get(&key).unwrap(), Some(row.clone()), "a reader sees its own snapshot");
+    assert_eq!(cached(), None, "an older reader must not refill the cache");
     let late = shared.view();
-    assert_eq!(SnapshotRows::of(&late, Tier::Disk).get(&key).unwrap(), None);
-    let refused = query::whoami(&SnapshotRows::of(&late, Tier::Disk), &TOKEN);
+    assert_eq!(SnapshotRows::new(&late, ReadMode::Disk).get(&key).unwrap(), None);
+    let refused = query::whoami(&SnapshotRows::new(&late, ReadMode::Disk), &TOKEN);
     assert!(matches!(refused, Err(Refusal::Failure(f)) if f.code == ErrorCode::Unauthenticated));
     // The token is restored. Snapshots from before or during a write must not get the newly cached row.
-    let between = SnapshotRows::of(&late, Tier::Disk);
+    let between = SnapshotRows::new(&late, ReadMode::Disk);
     rewrite_token(&shared, Some(row.clone()), || {});
     let now = shared.view();
-    assert_eq!(SnapshotRows::of(&now, Tier::Disk).get(&key).unwrap(), Some(row.clone()));
-    assert_eq!(at_hand(), Some(row));
-    assert_eq!(between.get(&key).unwrap(), None, "its own snapshot, not what is at hand by now");
+    assert_eq!(SnapshotRows::new(&now, ReadMode::Disk).get(&key).unwrap(), Some(row.clone()));
+    assert_eq!(cached(), Some(row));
+    assert_eq!(between.get(&key).unwrap(), None, "a reader sees its snapshot, not the newer cached row");
     let during = during.unwrap();
-    assert_eq!(shared.known.get(during.pass, &key), None, "it began while a write was under way");
+    assert_eq!(
+        shared.cache.get(during.cache_token, &key),
+        None,
+        "a reader that started during a write bypasses the cache"
+    );
 }
 
 #[test]
-fn directories_at_hand_follow_the_commands_and_files_stay_out() {
+fn cache_tracks_directories_but_not_files() {
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open(&dir.path().join("filer"));
-    rocks.apply(&commands(9));
-    let shared = rocks.machine.as_ref().unwrap().1.shared.clone();
-    let none = WantedChunks::default();
-    let look = |path: &str| {
+    let mut store = TestStore::open(&dir.path().join("filer"));
+    store.apply(&commands(9));
+    let shared = store.machine.as_ref().unwrap().1.shared.clone();
+    let none = ChunkRange::default();
+    let query = |path: &str| {
         let view = shared.view();
-        query::resolve(&SnapshotRows::of(&view, Tier::Disk), &TOKEN, path, none).is_ok()
+        query::resolve(&SnapshotRows::new(&view, ReadMode::Disk), &TOKEN, path, none).is_ok()
     };
-    let at_hand =
-        |path: &str| shared.known.get(shared.known.pass(), &keys::entry(tenant(), path.as_bytes())).is_some();
-    assert!(look("d1/") && look("d1/1") && look("d2/"));
-    assert!(at_hand("d1/") && at_hand("d2/") && !at_hand("d1/1"));
+    let cached = |path: &str| {
+        shared.cache.get(shared.cache.cache_token(), &keys::entry(tenant(), path.as_bytes())).is_some()
+    };
+    assert!(query("d1/") && query("d1/1") && query("d2/"));
+    assert!(cached("d1/") && cached("d2/") && !cached("d1/1"));
     let delete =
         Delete { path: "d1/".into(), condition: Condition::default(), recursive: true, idempotency: None };
     let command = ClientCommand {
@@ -569,66 +592,66 @@ fn directories_at_hand_follow_the_commands_and_files_stay_out() {
         sequence: 100,
         action: Action::Delete(delete),
     };
-    rocks.apply(&[Proposal { wall_ms: START_MS + 100, op: Op::Client(command) }]);
-    assert!(!look("d1/") && !look("d1/1") && look("d2/"));
-    assert!(!at_hand("d1/") && at_hand("d2/"), "what did not change stays");
+    store.apply(&[Proposal { wall_ms: START_MS + 100, op: Op::Client(command) }]);
+    assert!(!query("d1/") && !query("d1/1") && query("d2/"));
+    assert!(!cached("d1/") && cached("d2/"), "unchanged rows stay cached");
     let snapshot = dir.path().join("snapshot");
     std::fs::create_dir(&snapshot).unwrap();
-    rocks.machine().snapshot(&snapshot).unwrap();
-    rocks.machine().install(&snapshot, bytes::Bytes::from_static(b"x")).unwrap();
-    assert!(!at_hand("d2/"), "another database");
-    assert!(look("d2/") && at_hand("d2/"));
+    store.machine().snapshot(&snapshot).unwrap();
+    store.machine().install(&snapshot, bytes::Bytes::from_static(b"x")).unwrap();
+    assert!(!cached("d2/"), "installing a snapshot clears the cache");
+    assert!(query("d2/") && cached("d2/"));
 }
 
 #[test]
-fn readers_that_race_with_revocations_see_what_their_snapshots_hold() {
-    PathIndexMode::ALL.into_iter().for_each(races);
+fn cache_matches_the_snapshot_during_revocations() {
+    PathIndexMode::ALL.into_iter().for_each(check_revocation_race);
 }
 
-fn races(mode: PathIndexMode) {
+fn check_revocation_race(mode: PathIndexMode) {
     use std::sync::atomic::{AtomicBool, Ordering};
     let dir = tempfile::tempdir().unwrap();
-    let mut rocks = Stored::open_in(mode, &dir.path().join("filer"));
-    rocks.apply(&commands(1));
-    let shared = rocks.machine.as_ref().unwrap().1.shared.clone();
+    let mut store = TestStore::open_in(mode, &dir.path().join("filer"));
+    store.apply(&commands(1));
+    let shared = store.machine.as_ref().unwrap().1.shared.clone();
     let key = keys::token(&TOKEN);
     let row = shared.db().latest().get(&key).unwrap().unwrap();
-    let over = AtomicBool::new(false);
+    let flag = AtomicBool::new(false);
     std::thread::scope(|threads| {
         for _ in 0..2 {
             threads.spawn(|| {
-                while !over.load(Ordering::Acquire) {
+                while !flag.load(Ordering::Acquire) {
                     let view = shared.view();
-                    let rows = SnapshotRows::of(&view, Tier::Disk);
+                    let rows = SnapshotRows::new(&view, ReadMode::Disk);
                     let seen = rows.get(&key).unwrap().is_some();
                     // A scan bypasses the cache.
                     let held = first(&rows, &keys::under(key.clone()), Order::Forward).unwrap().is_some();
                     let again = rows.get(&key).unwrap().is_some();
                     if (seen, again) != (held, held) {
-                        over.store(true, Ordering::Release);
+                        flag.store(true, Ordering::Release);
                     }
-                    assert_eq!((seen, again), (held, held), "what is at hand is what the snapshot holds");
+                    assert_eq!((seen, again), (held, held), "the cache matches the snapshot");
                 }
             });
         }
         for n in 1..=1_000 {
-            let there = n % 2 == 0;
-            rewrite_token(&shared, there.then(|| row.clone()), || {});
+            let exists = n % 2 == 0;
+            rewrite_token(&shared, exists.then(|| row.clone()), || {});
             let view = shared.view();
-            let seen = SnapshotRows::of(&view, Tier::Disk).get(&key).unwrap().is_some();
-            if seen != there || over.load(Ordering::Acquire) {
-                over.store(true, Ordering::Release);
-                assert_eq!(seen, there, "rewrite {n} is through");
+            let seen = SnapshotRows::new(&view, ReadMode::Disk).get(&key).unwrap().is_some();
+            if seen != exists || flag.load(Ordering::Acquire) {
+                flag.store(true, Ordering::Release);
+                assert_eq!(seen, exists, "rewrite {n} is visible");
                 break;
             }
         }
-        over.store(true, Ordering::Release);
+        flag.store(true, Ordering::Release);
     });
 }
 
 /// Increments the counter of draining manifests without adding a manifest.
 pub(crate) fn miscount_draining(dir: &Path) {
-    let (_machine, reader) = opened(PathIndexMode::default(), dir).unwrap();
+    let (_machine, reader) = open_store(PathIndexMode::default(), dir).unwrap();
     let db = reader.shared.db();
     let row = db.latest().get(&keys::counters()).unwrap();
     let mut counters = row.map_or_else(Counters::default, |b| Counters::decode(&b).unwrap());
@@ -638,56 +661,60 @@ pub(crate) fn miscount_draining(dir: &Path) {
 }
 
 #[test]
-fn a_directory_that_lost_its_name_of_the_database_is_refused_and_left_alone() {
+fn missing_current_file_is_refused_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut rocks = Stored::open(&path);
-    rocks.apply(&commands(20));
-    let before = dump(&rocks);
-    rocks.restart(false);
-    drop(rocks);
+    let mut store = TestStore::open(&path);
+    store.apply(&commands(20));
+    let before = dump(&store);
+    store.restart(false);
+    drop(store);
     std::fs::remove_file(path.join("current")).unwrap();
     let refused = || {
-        matches!(opened(PathIndexMode::RocksDb, &path), Err(OpenStoreError::Layout(LayoutError::Lost { .. })))
+        matches!(
+            open_store(PathIndexMode::RocksDb, &path),
+            Err(OpenStoreError::Layout(LayoutError::Lost { .. }))
+        )
     };
     assert!(refused(), "a command was applied in state-1");
     std::fs::rename(path.join("state-1"), path.join("state-7")).unwrap();
-    assert!(refused(), "under whatever number");
+    assert!(refused(), "the database's number does not matter");
     std::fs::create_dir(path.join("raft")).unwrap();
     std::fs::rename(path.join("state-7"), dir.path().join("away")).unwrap();
-    assert!(refused(), "the log holds what was acknowledged");
+    assert!(refused(), "a Raft log exists");
     std::fs::rename(dir.path().join("away"), path.join("state-1")).unwrap();
     std::fs::write(path.join("current"), "state-1\n").unwrap();
-    assert_eq!(dump(&Stored::open(&path)), before);
+    assert_eq!(dump(&TestStore::open(&path)), before);
 }
 
 #[test]
-fn what_a_crash_of_the_very_first_start_left_is_no_obstacle() {
+fn crash_during_first_start_is_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    drop(Stored::open(&path));
+    drop(TestStore::open(&path));
     std::fs::remove_file(path.join("current")).unwrap();
-    drop(Stored::open(&path));
+    drop(TestStore::open(&path));
     // An interrupted creation is quarantined, because it cannot be distinguished from corruption.
     std::fs::remove_file(path.join("current")).unwrap();
     std::fs::remove_file(path.join("state-1/CURRENT")).unwrap();
-    drop(Stored::open(&path));
+    drop(TestStore::open(&path));
     assert!(path.join("unused-state-1-0").exists() && path.join("state-1").exists());
 }
 
 #[test]
-fn another_engine_than_before_is_refused_with_the_way_out() {
-    for (mode, wanted) in PathIndexMode::ALL.into_iter().flat_map(|a| PathIndexMode::ALL.map(|b| (a, b))) {
+fn engine_mismatch_error_names_the_remedy() {
+    for (mode, configured) in PathIndexMode::ALL.into_iter().flat_map(|a| PathIndexMode::ALL.map(|b| (a, b)))
+    {
         let dir = tempfile::tempdir().unwrap();
-        let mut stored = Stored::open_in(mode, dir.path());
+        let mut stored = TestStore::open_in(mode, dir.path());
         stored.apply(&commands(3));
         drop(stored);
-        match opened(wanted, dir.path()) {
-            Ok(_) => assert_eq!(mode, wanted),
+        match open_store(configured, dir.path()) {
+            Ok(_) => assert_eq!(mode, configured),
             Err(error) => {
-                let said = error.to_string();
-                assert!(mode != wanted && said.contains(mode.flags()), "{said}");
-                assert!(said.contains("hay filer convert"), "{said}");
+                let message = error.to_string();
+                assert!(mode != configured && message.contains(mode.flags()), "{message}");
+                assert!(message.contains("hay filer convert"), "{message}");
             }
         }
     }
@@ -695,28 +722,28 @@ fn another_engine_than_before_is_refused_with_the_way_out() {
 
 /// An engine scans the tombstone of every deleted row until it compacts.
 #[test]
-fn a_look_at_a_queue_does_not_begin_with_all_that_was_ever_taken_from_it() {
+fn queue_poll_skips_old_tombstones() {
     let dir = tempfile::tempdir().unwrap();
-    let mut stored = Stored::open(&dir.path().join("filer"));
-    let mut act = |op| stored.counted(op);
+    let mut stored = TestStore::open(&dir.path().join("filer"));
+    let mut act = |op| stored.apply_counting(op);
     act(Op::Tick);
-    let over = |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), Mark.encode());
-    act(Op::Load { rows: (0..3_000).map(over).collect() });
-    while let (Reply::Swept { more: true, .. }, _) = act(Op::Expire) {}
+    let flag = |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), Mark.encode());
+    act(Op::Load { rows: (0..3_000).map(flag).collect() });
+    while let (Reply::Progress { more: true, .. }, _) = act(Op::Expire) {}
     // This call skips the tombstones of the previous one.
     act(Op::Expire);
-    let (reply, passed) = act(Op::Expire);
-    assert_eq!(reply, Reply::Swept { done: 0, more: false });
-    assert!(passed < 100, "{passed} rows that are gone were passed over");
+    let (reply, skipped) = act(Op::Expire);
+    assert_eq!(reply, Reply::Progress { done: 0, more: false });
+    assert!(skipped < 100, "{skipped} tombstones were scanned");
 }
 
 /// The same for a directory and a deleted tenant's tree, which are removed from the last entry to the first.
 #[test]
-fn a_step_of_a_removal_does_not_begin_with_all_that_those_before_have_removed() {
+fn batched_removal_skips_old_tombstones() {
     use hay_common::ids::{EntryId, TenantId};
     use hay_namespace::limits::DELETE_BATCH_MAX;
     let dir = tempfile::tempdir().unwrap();
-    let mut stored = Stored::open(&dir.path().join("filer"));
+    let mut stored = TestStore::open(&dir.path().join("filer"));
     stored.apply(&commands(0));
     let mut sequence = 0;
     let mut by_client = |action| {
@@ -726,31 +753,31 @@ fn a_step_of_a_removal_does_not_begin_with_all_that_those_before_have_removed() 
     let administer = |change| Action::Administer(Administer { change, idempotency: None });
     let (other, root) = (TenantId::from_random(70), EntryId::from_random(71));
     let create = Change::CreateTenant { name: "other".into(), tenant: other, root };
-    stored.counted(by_client(administer(create)));
+    stored.apply_counting(by_client(administer(create)));
     for tree in [tenant(), other] {
         let directory = EntryRow::directory(EntryId::from_random(72), START_MS);
         let file = EntryRow { content: hay_namespace::schema::values::Content::Empty, ..directory.clone() };
         let files = (0..7 * DELETE_BATCH_MAX).map(|n| (format!("d/{n:04}"), file.encode()));
         let rows = files.chain([("d/".to_owned(), directory.encode())]);
         let rows = rows.map(|(path, row)| (keys::entry(tree, path.as_bytes()), row)).collect();
-        stored.counted(Op::Load { rows });
+        stored.apply_counting(Op::Load { rows });
     }
-    let is_cheap = |passed: u64, of: &str| {
-        assert!(passed < 2 * DELETE_BATCH_MAX as u64, "{of}: {passed} rows that are gone were passed over");
+    let assert_few_tombstones = |skipped: u64, of: &str| {
+        assert!(skipped < 2 * DELETE_BATCH_MAX as u64, "{of}: {skipped} tombstones were scanned");
     };
     loop {
-        let (reply, passed) = stored.counted(by_client(delete("d/", true)));
-        is_cheap(passed, "a directory");
+        let (reply, skipped) = stored.apply_counting(by_client(delete("d/", true)));
+        assert_few_tombstones(skipped, "a directory");
         let Reply::Client(Ok(Answer::Deleted { more, .. })) = reply else { panic!("{reply:?}") };
         if !more {
             break;
         }
     }
-    stored.counted(by_client(administer(Change::DeleteTenant { tenant: other })));
+    stored.apply_counting(by_client(administer(Change::DeleteTenant { tenant: other })));
     loop {
-        let (reply, passed) = stored.counted(Op::ClearTenants);
-        is_cheap(passed, "a tenant");
-        if reply == (Reply::Swept { done: 0, more: false }) {
+        let (reply, skipped) = stored.apply_counting(Op::ClearTenants);
+        assert_few_tombstones(skipped, "a tenant");
+        if reply == (Reply::Progress { done: 0, more: false }) {
             break;
         }
     }

@@ -1,5 +1,5 @@
 //! Starts a real PostgreSQL server for tests, from the system's packages, in a temporary directory and on a
-//! Unix socket. The server is cleaned up however the test process ends: a keeper process waits for a pipe to
+//! Unix socket. The server is cleaned up however the test process ends: a cleanup process waits for a pipe to
 //! close that only the test process holds.
 //!
 //! `fsync` is off, so acknowledged commits survive a crash of the server but not of the machine.
@@ -20,9 +20,9 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 const TRIES: u32 = 600;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The keeper script. When its input closes, it stops the server whose process id is in the directory, and
+/// The cleanup script. When its input closes, it stops the server whose process id is in the directory, and
 /// removes the directory.
-const KEEPER: &str = r#"
+const CLEANUP_SCRIPT: &str = r#"
 trap '' INT TERM HUP
 cat >/dev/null
 pid=$(head -n 1 "$1/data/postmaster.pid" 2>/dev/null)
@@ -55,12 +55,12 @@ pub struct Postgres {
     user: Option<(u32, u32)>,
     settings: Vec<String>,
     server: Option<Child>,
-    /// Holds the pipe to the keeper's standard input.
-    _keeper: Child,
+    /// Holds the pipe to the cleanup script's standard input.
+    _cleanup: Child,
 }
 
-fn must<T, E: std::fmt::Display>(done: Result<T, E>, what: &str) -> T {
-    done.unwrap_or_else(|error| panic!("{what}: {error}"))
+fn or_panic<T, E: std::fmt::Display>(result: Result<T, E>, action: &str) -> T {
+    result.unwrap_or_else(|error| panic!("cannot {action}: {error}"))
 }
 
 /// Returns the `bin` directory of the newest installed PostgreSQL.
@@ -73,19 +73,21 @@ fn programs() -> PathBuf {
     found.sort();
     match found.pop() {
         Some((_, bin)) => bin,
-        None => panic!("there is no PostgreSQL: `sh scripts/setup.sh tests` installs it"),
+        None => panic!("PostgreSQL is not installed; run `sh scripts/setup.sh tests`"),
     }
 }
 
 /// Returns the user and group ids of `postgres`, or else of `nobody`.
-fn somebody() -> (u32, u32) {
-    let users = must(fs::read_to_string("/etc/passwd"), "who there is");
+fn unprivileged_user() -> (u32, u32) {
+    let users = or_panic(fs::read_to_string("/etc/passwd"), "read /etc/passwd");
     let ids = |name: &str| {
         let line = users.lines().find(|line| line.split(':').next() == Some(name))?;
         let mut ids = line.split(':').skip(2).map_while(|id| id.parse().ok());
         Some((ids.next()?, ids.next()?))
     };
-    ids("postgres").or_else(|| ids("nobody")).unwrap_or_else(|| panic!("nobody is there to run PostgreSQL"))
+    ids("postgres")
+        .or_else(|| ids("nobody"))
+        .unwrap_or_else(|| panic!("neither user `postgres` nor `nobody` exists"))
 }
 
 impl Postgres {
@@ -106,13 +108,13 @@ impl Postgres {
     /// Starts a new server with TLS on `localhost`. Also returns its port and certificate file.
     pub fn start_with_tls() -> (Self, u16, PathBuf) {
         // Find a free port. If another process takes it before the server does, the test fails.
-        let free = must(std::net::TcpListener::bind(("127.0.0.1", 0)), "a port");
-        let port = must(free.local_addr(), "a port").port();
+        let free = or_panic(std::net::TcpListener::bind(("127.0.0.1", 0)), "find a free port");
+        let port = or_panic(free.local_addr(), "find a free port").port();
         drop(free);
         let settings = ["listen_addresses=localhost", "ssl=on"].map(str::to_owned).to_vec();
         let mut postgres = Self::new(port, settings);
         let (certificate, key) = (postgres.dir.join("server.crt"), postgres.dir.join("server.key"));
-        must(fs::write(postgres.dir.join("server.cnf"), CERTIFICATE), "a certificate");
+        or_panic(fs::write(postgres.dir.join("server.cnf"), CERTIFICATE), "write the OpenSSL configuration");
         let mut openssl = as_user(Command::new("openssl"), postgres.user);
         openssl
             .current_dir(&postgres.dir)
@@ -126,18 +128,27 @@ impl Postgres {
     }
 
     fn new(port: u16, settings: Vec<String>) -> Self {
-        let made = must(tempfile::Builder::new().prefix("hay-postgres-").tempdir(), "a directory");
-        let user = geteuid().is_root().then(somebody);
+        let temp_dir = or_panic(
+            tempfile::Builder::new().prefix("hay-postgres-").tempdir(),
+            "create the server's directory",
+        );
+        let user = geteuid().is_root().then(unprivileged_user);
         if let Some((user, group)) = user {
-            must(std::os::unix::fs::chown(made.path(), Some(user), Some(group)), "the directory's owner");
+            or_panic(
+                std::os::unix::fs::chown(temp_dir.path(), Some(user), Some(group)),
+                "change the directory's owner",
+            );
         }
-        // From here on, the keeper removes the directory.
-        let dir = made.keep();
-        let mut keeper = as_user(Command::new("sh"), user);
-        keeper.args(["-c", KEEPER, "keeper"]).arg(&dir).stdin(Stdio::piped());
-        let keeper = must(keeper.stdout(Stdio::null()).stderr(Stdio::null()).spawn(), "a keeper");
+        // From here on, the cleanup script removes the directory.
+        let dir = temp_dir.keep();
+        let mut cleanup = as_user(Command::new("sh"), user);
+        cleanup.args(["-c", CLEANUP_SCRIPT, "cleanup"]).arg(&dir).stdin(Stdio::piped());
+        let cleanup = or_panic(
+            cleanup.stdout(Stdio::null()).stderr(Stdio::null()).spawn(),
+            "start the cleanup process",
+        );
         let postgres =
-            Self { dir, port, programs: programs(), user, settings, server: None, _keeper: keeper };
+            Self { dir, port, programs: programs(), user, settings, server: None, _cleanup: cleanup };
         let data = postgres.dir.join("data");
         let args = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "-D"];
         postgres.run(postgres.program("initdb").args(args).arg(data));
@@ -151,37 +162,37 @@ impl Postgres {
     }
 
     fn run(&self, command: &mut Command) -> String {
-        let ran = must(command.output(), "PostgreSQL's programs");
-        let said = String::from_utf8_lossy(&ran.stderr);
-        assert!(ran.status.success(), "{command:?}: {said}");
-        String::from_utf8_lossy(&ran.stdout).into_owned()
+        let output = or_panic(command.output(), "run a PostgreSQL program");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{command:?}: {stderr}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Restarts the server on the same data after [`Postgres::kill`].
     pub fn start_again(&mut self) {
         for _ in 0..TRIES {
-            let ended = match &mut self.server {
+            let has_exited = match &mut self.server {
                 None => true,
-                Some(server) => must(server.try_wait(), "the server").is_some(),
+                Some(server) => or_panic(server.try_wait(), "poll the server").is_some(),
             };
-            if ended {
+            if has_exited {
                 // Leftovers of a killed server can make the start fail briefly, so retry.
                 self.server = Some(self.spawn());
             }
             let mut ready = self.program("pg_isready");
             ready.args(["-q", "-p", &self.port.to_string(), "-h"]).arg(&self.dir).stderr(Stdio::null());
-            if must(ready.status(), "pg_isready").success() {
+            if or_panic(ready.status(), "run pg_isready").success() {
                 return;
             }
             std::thread::sleep(PAUSE);
         }
         let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-        panic!("PostgreSQL does not start: {log}");
+        panic!("PostgreSQL did not start: {log}");
     }
 
     fn spawn(&self) -> Child {
         let path = self.dir.join("log");
-        let log = || must(File::options().create(true).append(true).open(&path), "the server's log");
+        let log = || or_panic(File::options().create(true).append(true).open(&path), "open the server's log");
         let mut server = self.program("postgres");
         server.args(["-p", &self.port.to_string(), "-D"]).arg(self.dir.join("data")).arg("-k").arg(&self.dir);
         for setting in ["listen_addresses=", "fsync=off", "max_connections=200"] {
@@ -190,14 +201,14 @@ impl Postgres {
         for setting in &self.settings {
             server.args(["-c", setting]);
         }
-        must(server.stdout(log()).stderr(log()).spawn(), "the server")
+        or_panic(server.stdout(log()).stderr(log()).spawn(), "start the server")
     }
 
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut server) = self.server.take() {
-            must(server.kill(), "the server's end");
-            must(server.wait(), "the server's end");
+            or_panic(server.kill(), "kill the server");
+            or_panic(server.wait(), "kill the server");
         }
     }
 
@@ -205,7 +216,7 @@ impl Postgres {
     pub fn database(&self) -> String {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("test_{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        self.ask("postgres", &format!("CREATE DATABASE {name}"));
+        self.psql("postgres", &format!("CREATE DATABASE {name}"));
         self.url(&name)
     }
 
@@ -215,7 +226,7 @@ impl Postgres {
     }
 
     /// Runs `sql` with `psql` and returns the output: one line per row, with `|` between columns.
-    pub fn ask(&self, database: &str, sql: &str) -> String {
+    pub fn psql(&self, database: &str, sql: &str) -> String {
         let mut psql = self.program("psql");
         psql.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-d", database]);
         psql.args(["-p", &self.port.to_string(), "-h"]).arg(&self.dir);
@@ -225,7 +236,7 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // Let the server shut down, so that it releases its kernel resources. The keeper does the rest when
+        // Let the server shut down, so that it releases its kernel resources. The cleanup script does the rest when
         // its pipe closes after this.
         if let Some(server) = &mut self.server {
             let _ = kill_process(Pid::from_child(server), Signal::QUIT);

@@ -1,7 +1,7 @@
 //! Safe wrapper for LevelDB's C API (`leveldb/c.h`). Every object is freed once, and none outlives what it
 //! points into.
 
-#![expect(unsafe_code, reason = "LevelDB is C++, and its interface for C is the only door")]
+#![expect(unsafe_code, reason = "LevelDB can only be called through its C API")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_uchar, c_void};
 use std::marker::PhantomData;
@@ -71,8 +71,8 @@ unsafe extern "C" {
 
     fn leveldb_options_create() -> *mut COptions;
     fn leveldb_options_destroy(options: *mut COptions);
-    fn leveldb_options_set_create_if_missing(options: *mut COptions, yes: c_uchar);
-    fn leveldb_options_set_paranoid_checks(options: *mut COptions, yes: c_uchar);
+    fn leveldb_options_set_create_if_missing(options: *mut COptions, enabled: c_uchar);
+    fn leveldb_options_set_paranoid_checks(options: *mut COptions, enabled: c_uchar);
     fn leveldb_options_set_write_buffer_size(options: *mut COptions, bytes: usize);
     fn leveldb_options_set_max_open_files(options: *mut COptions, count: c_int);
     fn leveldb_options_set_block_size(options: *mut COptions, bytes: usize);
@@ -87,8 +87,8 @@ unsafe extern "C" {
     fn leveldb_filterpolicy_destroy(filter: *mut CFilter);
     fn leveldb_readoptions_create() -> *mut CRead;
     fn leveldb_readoptions_destroy(options: *mut CRead);
-    fn leveldb_readoptions_set_verify_checksums(options: *mut CRead, yes: c_uchar);
-    fn leveldb_readoptions_set_fill_cache(options: *mut CRead, yes: c_uchar);
+    fn leveldb_readoptions_set_verify_checksums(options: *mut CRead, enabled: c_uchar);
+    fn leveldb_readoptions_set_fill_cache(options: *mut CRead, enabled: c_uchar);
     fn leveldb_readoptions_set_snapshot(options: *mut CRead, snapshot: *const CSnapshot);
     fn leveldb_writeoptions_create() -> *mut CWrite;
     fn leveldb_writeoptions_destroy(options: *mut CWrite);
@@ -112,12 +112,12 @@ impl<T> Drop for Owned<T> {
     }
 }
 
-fn bytes_of(data: &[u8]) -> *const c_char {
+fn c_bytes(data: &[u8]) -> *const c_char {
     data.as_ptr().cast()
 }
 
 /// Copies and frees a string allocated by LevelDB.
-fn taken(text: *mut c_char) -> Option<String> {
+fn take_string(text: *mut c_char) -> Option<String> {
     if text.is_null() {
         return None;
     }
@@ -129,8 +129,8 @@ fn taken(text: *mut c_char) -> Option<String> {
     }
 }
 
-fn result(error: *mut c_char) -> Result<(), LevelDbError> {
-    taken(error).map_or(Ok(()), |text| Err(LevelDbError::of(text)))
+fn check_error(error: *mut c_char) -> Result<(), LevelDbError> {
+    take_string(error).map_or(Ok(()), |text| Err(LevelDbError::new(text)))
 }
 
 /// An open database. It can be used from any thread.
@@ -152,41 +152,42 @@ unsafe impl Send for Db {}
 unsafe impl Sync for Db {}
 
 impl Db {
-    pub(super) fn open(dir: &Path, wanted: &LevelOptions) -> Result<Self, LevelDbError> {
+    pub(super) fn open(dir: &Path, limits: &LevelOptions) -> Result<Self, LevelDbError> {
         static MMAP: Once = Once::new();
         // SAFETY: a static function with an integer argument, called once and before any other LevelDB call.
         // With memory-mapped files a bad sector would kill the process; with read calls it is an error.
         MMAP.call_once(|| unsafe { set_mmap_limit(0) });
-        let name = CString::new(dir.as_os_str().as_encoded_bytes())
-            .map_err(|_| LevelDbError::of(format!("IO error: {} is no path", dir.display())))?;
+        let name = CString::new(dir.as_os_str().as_encoded_bytes()).map_err(|_| {
+            LevelDbError::new(format!("IO error: path {} contains a NUL byte", dir.display()))
+        })?;
         // SAFETY: the constructors have no preconditions and never return null, because LevelDB aborts when
         // out of memory. The cache and filter are freed after the database. `name` is NUL-terminated, and it
         // and the options outlive the call.
         unsafe {
             let cache =
-                Owned { raw: leveldb_cache_create_lru(wanted.cache_bytes), free: leveldb_cache_destroy };
+                Owned { raw: leveldb_cache_create_lru(limits.cache_bytes), free: leveldb_cache_destroy };
             let filter =
                 Owned { raw: leveldb_filterpolicy_create_bloom(10), free: leveldb_filterpolicy_destroy };
             let options = Owned { raw: leveldb_options_create(), free: leveldb_options_destroy };
             leveldb_options_set_create_if_missing(options.raw, 1);
             leveldb_options_set_paranoid_checks(options.raw, 1);
-            leveldb_options_set_write_buffer_size(options.raw, wanted.memtable_bytes);
-            leveldb_options_set_max_open_files(options.raw, wanted.open_files_max);
+            leveldb_options_set_write_buffer_size(options.raw, limits.memtable_bytes);
+            leveldb_options_set_max_open_files(options.raw, limits.open_files_max);
             leveldb_options_set_block_size(options.raw, 4 << 10);
-            leveldb_options_set_max_file_size(options.raw, wanted.table_bytes);
+            leveldb_options_set_max_file_size(options.raw, limits.table_bytes);
             leveldb_options_set_compression(options.raw, 0);
             leveldb_options_set_cache(options.raw, cache.raw);
             leveldb_options_set_filter_policy(options.raw, filter.raw);
             let mut error = ptr::null_mut();
             let db = leveldb_open(options.raw, name.as_ptr(), &mut error);
-            result(error)?;
+            check_error(error)?;
             let write = Owned { raw: leveldb_writeoptions_create(), free: leveldb_writeoptions_destroy };
             let db = Owned { raw: db, free: leveldb_close };
             Ok(Self { db, write, _cache: cache, _filter: filter, flushing: RwLock::default() })
         }
     }
 
-    fn read(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Owned<CRead> {
+    fn read_options(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Owned<CRead> {
         // SAFETY: a constructor and setters with plain values. The snapshot lives as long as it is borrowed,
         // and every use of these options ends within that borrow.
         unsafe {
@@ -201,19 +202,19 @@ impl Db {
     }
 
     /// Returns the value of `key`, either the current one or the one in snapshot `at`.
-    pub fn value(&self, key: &[u8], at: Option<&Snapshot<'_>>) -> Result<Option<Vec<u8>>, LevelDbError> {
-        let options = self.read(at, true);
+    pub fn get_at(&self, key: &[u8], at: Option<&Snapshot<'_>>) -> Result<Option<Vec<u8>>, LevelDbError> {
+        let options = self.read_options(at, true);
         let (mut len, mut error) = (0, ptr::null_mut());
         // SAFETY: the database is open, and the key is only read during the call. The result is null or `len`
         // bytes that the caller must free. `malloc(0)` also returns a non-null pointer.
         unsafe {
-            let value = leveldb_get(self.db.raw, options.raw, bytes_of(key), key.len(), &mut len, &mut error);
+            let value = leveldb_get(self.db.raw, options.raw, c_bytes(key), key.len(), &mut len, &mut error);
             let found = (!value.is_null()).then(|| {
                 let copy = std::slice::from_raw_parts(value.cast::<u8>(), len).to_vec();
                 leveldb_free(value.cast());
                 copy
             });
-            result(error).map(|()| found)
+            check_error(error).map(|()| found)
         }
     }
 
@@ -222,7 +223,7 @@ impl Db {
     ///
     /// # Errors
     /// After corruption or an I/O error, the write may or may not have been applied.
-    pub fn change<'c>(
+    pub fn write_batch<'c>(
         &self,
         changes: impl Iterator<Item = (&'c [u8], Option<&'c [u8]>)>,
     ) -> Result<(), LevelDbError> {
@@ -234,18 +235,18 @@ impl Db {
                 match value {
                     Some(value) => leveldb_writebatch_put(
                         batch.raw,
-                        bytes_of(key),
+                        c_bytes(key),
                         key.len(),
-                        bytes_of(value),
+                        c_bytes(value),
                         value.len(),
                     ),
-                    None => leveldb_writebatch_delete(batch.raw, bytes_of(key), key.len()),
+                    None => leveldb_writebatch_delete(batch.raw, c_bytes(key), key.len()),
                 }
             }
             let mut error = ptr::null_mut();
             let _writing = self.flushing.read();
             leveldb_write(self.db.raw, self.write.raw, batch.raw, &mut error);
-            result(error)
+            check_error(error)
         }
     }
 
@@ -253,20 +254,20 @@ impl Db {
     /// refers to it. Waits for running compactions.
     pub fn flush(&self) -> Result<(), LevelDbError> {
         // Compacting the range of the unused empty key does no real work, but flushes the memtable first.
-        let none = bytes_of(b"");
-        let alone = self.flushing.write();
+        let empty_key = c_bytes(b"");
+        let flush_guard = self.flushing.write();
         // SAFETY: the database is open; the range is read during the call.
-        unsafe { leveldb_compact_range(self.db.raw, none, 0, none, 0) };
-        drop(alone);
+        unsafe { leveldb_compact_range(self.db.raw, empty_key, 0, empty_key, 0) };
+        drop(flush_guard);
         // The compaction call returns no status. After a failure LevelDB rejects every write, even an empty
         // one.
-        self.change(std::iter::empty())
+        self.write_batch(std::iter::empty())
     }
 
     /// Returns a numeric database property, or 0 if there is none of that name.
-    pub(super) fn number(&self, name: &CStr) -> u64 {
+    pub(super) fn numeric_property(&self, name: &CStr) -> u64 {
         // SAFETY: the database is open, and the name is NUL-terminated.
-        let text = taken(unsafe { leveldb_property_value(self.db.raw, name.as_ptr()) });
+        let text = take_string(unsafe { leveldb_property_value(self.db.raw, name.as_ptr()) });
         text.and_then(|text| text.trim().parse().ok()).unwrap_or_default()
     }
 
@@ -279,7 +280,7 @@ impl Db {
     /// Creates a cursor over the current rows or those of snapshot `at`. The cursor is initially
     /// unpositioned.
     pub fn cursor(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Cursor<'_> {
-        let options = self.read(at, fill_cache);
+        let options = self.read_options(at, fill_cache);
         // SAFETY: the database is open, and the borrow keeps it open until the cursor is freed. An iterator
         // records its sequence number and pins its files on creation, so it may outlive the snapshot.
         let raw = unsafe { leveldb_create_iterator(self.db.raw, options.raw) };
@@ -317,12 +318,12 @@ impl Cursor<'_> {
         if !self.is_at_row() {
             return None;
         }
-        let part = |of: unsafe extern "C" fn(*const CIterator, *mut usize) -> *const c_char| {
+        let part = |getter: unsafe extern "C" fn(*const CIterator, *mut usize) -> *const c_char| {
             let mut len = 0;
             // SAFETY: the cursor is at a row. Its key and value stay valid until the cursor moves, which
             // requires an exclusive borrow. Neither pointer is null, even for an empty slice.
             unsafe {
-                let start = of(self.rows.raw, &mut len);
+                let start = getter(self.rows.raw, &mut len);
                 std::slice::from_raw_parts(start.cast::<u8>(), len)
             }
         };
@@ -332,7 +333,7 @@ impl Cursor<'_> {
     /// Moves to the first row at or after `key`.
     pub fn seek(&mut self, key: &[u8]) {
         // SAFETY: the key is only read during the call.
-        unsafe { leveldb_iter_seek(self.rows.raw, bytes_of(key), key.len()) }
+        unsafe { leveldb_iter_seek(self.rows.raw, c_bytes(key), key.len()) }
     }
 
     /// Moves to the last row before `key`.
@@ -367,6 +368,6 @@ impl Cursor<'_> {
         let mut error = ptr::null_mut();
         // SAFETY: the cursor is alive.
         unsafe { leveldb_iter_get_error(self.rows.raw, &mut error) };
-        result(error)
+        check_error(error)
     }
 }

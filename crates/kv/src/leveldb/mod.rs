@@ -44,19 +44,19 @@ pub struct LevelDbError {
 }
 
 impl LevelDbError {
-    fn of(text: String) -> Self {
+    fn new(text: String) -> Self {
         Self { text }
     }
 
     /// Returns true if the database's files are corrupt or missing, as opposed to an I/O error.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         !self.text.starts_with("IO error")
     }
 }
 
 impl From<LevelDbError> for KvError {
     fn from(error: LevelDbError) -> Self {
-        if error.is_damage() { Self::Damaged(error.into()) } else { Self::Io(error.into()) }
+        if error.is_corruption() { Self::Damaged(error.into()) } else { Self::Io(error.into()) }
     }
 }
 
@@ -64,10 +64,10 @@ impl From<LevelDbError> for KvError {
 pub struct LevelDb {
     db: Db,
     /// In read-only mode, the temporary directory with symlinks to the original's tables.
-    aside: Option<tempfile::TempDir>,
+    temp_dir: Option<tempfile::TempDir>,
 }
 
-const DELETED_AT_ONCE: usize = 4_096;
+const DELETE_BATCH_ROWS: usize = 4_096;
 
 impl LevelDb {
     /// Opens or creates the database in `dir`. `cache_bytes` covers data blocks only.
@@ -78,14 +78,14 @@ impl LevelDb {
     /// Opens or creates the database in `dir` with explicit resource limits.
     pub fn open_with(dir: &Path, options: &LevelOptions) -> Result<Self, KvError> {
         remove_logs(dir).map_err(io_error)?;
-        Ok(Self { db: Db::open(dir, options)?, aside: None })
+        Ok(Self { db: Db::open(dir, options)?, temp_dir: None })
     }
 
     /// Opens the existing database in `dir` without writing to that directory.
-    pub fn open_to_read(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
-        let aside = beside(dir).map_err(io_error)?;
-        let mut opened = Self::open(aside.path(), cache_bytes)?;
-        opened.aside = Some(aside);
+    pub fn open_read_only(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
+        let temp_dir = link_tables(dir).map_err(io_error)?;
+        let mut opened = Self::open(temp_dir.path(), cache_bytes)?;
+        opened.temp_dir = Some(temp_dir);
         Ok(opened)
     }
 
@@ -98,7 +98,9 @@ impl LevelDb {
             // Opening the copy verifies that all tables are present.
             match Db::open(to, &LevelOptions::small(1 << 20)) {
                 // A compaction created and removed a table during the copy.
-                Err(error) if error.is_damage() && !last => std::fs::remove_dir_all(to).map_err(io_error)?,
+                Err(error) if error.is_corruption() && !last => {
+                    std::fs::remove_dir_all(to).map_err(io_error)?
+                }
                 Err(error) => return Err(error.into()),
                 Ok(_) => return Ok(()),
             }
@@ -123,7 +125,7 @@ impl Deref for LevelDb {
 fn copy_open(dir: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
     let tables = || {
-        for path in files(dir)?.into_iter().filter(|path| has_ending(path, "ldb")) {
+        for path in files(dir)?.into_iter().filter(|path| has_extension(path, "ldb")) {
             let Some(target) = path.file_name().map(|name| to.join(name)).filter(|target| !target.exists())
             else {
                 continue;
@@ -147,40 +149,40 @@ fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     std::fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect()
 }
 
-fn has_ending(path: &Path, ending: &str) -> bool {
-    path.extension().is_some_and(|found| found == ending)
+fn has_extension(path: &Path, extension: &str) -> bool {
+    path.extension().is_some_and(|found| found == extension)
 }
 
 fn remove_logs(dir: &Path) -> io::Result<()> {
     match files(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        found => found?.iter().filter(|path| has_ending(path, "log")).try_for_each(std::fs::remove_file),
+        found => found?.iter().filter(|path| has_extension(path, "log")).try_for_each(std::fs::remove_file),
     }
 }
 
 /// Creates a temporary directory with symlinks to the tables, because LevelDB always writes to the directory
 /// that it opens.
-fn beside(dir: &Path) -> io::Result<tempfile::TempDir> {
-    let aside = tempfile::tempdir()?;
+fn link_tables(dir: &Path) -> io::Result<tempfile::TempDir> {
+    let temp_dir = tempfile::tempdir()?;
     let dir = dir.canonicalize()?;
     for path in files(&dir)? {
         let Some(name) = path.file_name() else { continue };
-        let target = aside.path().join(name);
-        if has_ending(&path, "ldb") {
+        let target = temp_dir.path().join(name);
+        if has_extension(&path, "ldb") {
             std::os::unix::fs::symlink(&path, target)?;
         } else if name == "CURRENT" || name.as_encoded_bytes().starts_with(b"MANIFEST") {
             std::fs::copy(&path, target)?;
         }
     }
-    match aside.path().join("CURRENT").exists() {
-        true => Ok(aside),
-        false => Err(io::Error::new(io::ErrorKind::NotFound, "there is no LevelDB")),
+    match temp_dir.path().join("CURRENT").exists() {
+        true => Ok(temp_dir),
+        false => Err(io::Error::new(io::ErrorKind::NotFound, "directory contains no LevelDB database")),
     }
 }
 
 impl Drop for LevelDb {
     fn drop(&mut self) {
-        if self.aside.is_none() {
+        if self.temp_dir.is_none() {
             // Flush so that a clean shutdown loses nothing. If this fails, the effect is that of a crash.
             let _ = self.db.flush();
         }
@@ -189,7 +191,7 @@ impl Drop for LevelDb {
 
 impl Engine for LevelDb {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.db.value(key, None)?)
+        Ok(self.db.get_at(key, None)?)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
@@ -209,7 +211,7 @@ impl Engine for LevelDb {
     }
 
     fn write(&self, batch: Batch, synced: bool) -> Result<(), KvError> {
-        self.db.change(batch.0.iter().map(|(key, value)| (&key[..], value.as_deref())))?;
+        self.db.write_batch(batch.0.iter().map(|(key, value)| (&key[..], value.as_deref())))?;
         if synced {
             self.db.flush()?;
         }
@@ -221,7 +223,7 @@ impl Engine for LevelDb {
         rows.seek(from);
         loop {
             let mut keys = Vec::new();
-            while keys.len() < DELETED_AT_ONCE
+            while keys.len() < DELETE_BATCH_ROWS
                 && let Some((key, _)) = rows.row()
                 && key < to
             {
@@ -232,11 +234,11 @@ impl Engine for LevelDb {
             if keys.is_empty() {
                 return Ok(());
             }
-            self.db.change(keys.iter().map(|key| (&key[..], None)))?;
+            self.db.write_batch(keys.iter().map(|key| (&key[..], None)))?;
         }
     }
 
     fn memory_bytes(&self) -> u64 {
-        self.db.number(c"leveldb.approximate-memory-usage")
+        self.db.numeric_property(c"leveldb.approximate-memory-usage")
     }
 }

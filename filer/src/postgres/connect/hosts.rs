@@ -24,9 +24,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::options::{Host, Settings};
 use super::tls;
-use crate::limits::POSTGRES_HEALTH_CHECK_EVERY;
-use crate::postgres::OpenError;
-use crate::postgres::failure::told;
+use crate::limits::POSTGRES_HEALTH_CHECK_INTERVAL;
+use crate::postgres::error::{OpenError, describe};
 
 /// No host completed a connection.
 #[derive(Debug, Default, thiserror::Error)]
@@ -49,7 +48,7 @@ impl ConnectError {
 
     fn add_error(&mut self, host: &Host, error: Error) {
         let requirement = tls::requirement(&error).map(|text| format!("; {text}")).unwrap_or_default();
-        self.add(host, &format!("{}{requirement}", told(&error)));
+        self.add(host, &format!("{}{requirement}", describe(&error)));
         if error.code().is_some() {
             self.refusal = Some(error);
         }
@@ -93,16 +92,16 @@ impl Hosts {
             });
             for address in addresses {
                 let attempt = async {
-                    let link = self.open((index, address), host, true).await?;
-                    link.batch_execute(setup).await.map(|()| link)
+                    let connection = self.open((index, address), host, true).await?;
+                    connection.batch_execute(setup).await.map(|()| connection)
                 };
                 match timeout(*limit, Box::pin(attempt)).await {
-                    Ok(Ok(link)) => {
+                    Ok(Ok(connection)) => {
                         if !failed.attempts.is_empty() && index != first {
                             tracing::warn!(%host, skipped = %failed, "using another database host");
                         }
                         self.prefer(index + usize::from(*balances));
-                        return Ok(link);
+                        return Ok(connection);
                     }
                     Ok(Err(error)) => failed.add_error(host, error),
                     Err(_) => {
@@ -133,7 +132,7 @@ impl Hosts {
         let found = timeout(self.settings.timeout, lookup_host((host.name.as_str(), host.port))).await;
         let found = found.map_err(|_| "the name lookup timed out".to_owned())?;
         let mut addresses: Vec<_> =
-            found.map_err(|error| error.to_string())?.map(|at| Some(at.ip())).collect();
+            found.map_err(|error| error.to_string())?.map(|endpoint| Some(endpoint.ip())).collect();
         let hung = *self.hung.lock();
         addresses.sort_by_key(|address| *address == hung);
         Ok(addresses)
@@ -142,13 +141,13 @@ impl Hosts {
     /// Connects to one endpoint, without a timeout.
     async fn open(
         self: &Arc<Self>,
-        at: Endpoint,
+        endpoint: Endpoint,
         host: &Host,
         is_monitored: bool,
     ) -> Result<ClientWrapper, Error> {
         let mut config = self.settings.config.clone();
         config.host(&host.name).port(host.port);
-        if let Some(address) = at.1 {
+        if let Some(address) = endpoint.1 {
             config.hostaddr(address);
         }
         // Connection errors are reported by the pending statement. Like libpq, use no TLS on Unix sockets.
@@ -163,7 +162,7 @@ impl Hosts {
                 (client, connection.boxed())
             }
         };
-        let health = is_monitored.then(|| self.subscribe(at));
+        let health = is_monitored.then(|| self.subscribe(endpoint));
         let hung = async {
             match health {
                 Some(mut health) => _ = health.changed().await,
@@ -180,43 +179,43 @@ impl Hosts {
     }
 
     /// Returns a channel that closes if the endpoint hangs. Starts its health check if there is none.
-    fn subscribe(self: &Arc<Self>, at: Endpoint) -> watch::Receiver<()> {
+    fn subscribe(self: &Arc<Self>, endpoint: Endpoint) -> watch::Receiver<()> {
         let start = || {
-            tokio::spawn(self.clone().monitor(at));
+            tokio::spawn(self.clone().monitor(endpoint));
             watch::Sender::new(())
         };
-        self.monitored.lock().entry(at).or_insert_with(start).subscribe()
+        self.monitored.lock().entry(endpoint).or_insert_with(start).subscribe()
     }
 
     /// Checks an endpoint until it hangs or has no connections left.
-    async fn monitor(self: Arc<Self>, at: Endpoint) {
-        let Some(host) = self.settings.hosts.get(at.0) else { return };
-        let mut link: Option<ClientWrapper> = None;
+    async fn monitor(self: Arc<Self>, endpoint: Endpoint) {
+        let Some(host) = self.settings.hosts.get(endpoint.0) else { return };
+        let mut connection: Option<ClientWrapper> = None;
         loop {
-            sleep(POSTGRES_HEALTH_CHECK_EVERY).await;
-            if self.forget_if_unused(at) {
+            sleep(POSTGRES_HEALTH_CHECK_INTERVAL).await;
+            if self.forget_if_unused(endpoint) {
                 return;
             }
             // An error is an answer too. The other connections get their own errors.
             let mut check = pin!(async {
-                match link.as_ref().filter(|link| !link.is_closed()) {
-                    Some(link) => _ = link.batch_execute("SELECT 1").await,
-                    None => link = Box::pin(self.open(at, host, false)).await.ok(),
+                match connection.as_ref().filter(|connection| !connection.is_closed()) {
+                    Some(connection) => _ = connection.batch_execute("SELECT 1").await,
+                    None => connection = Box::pin(self.open(endpoint, host, false)).await.ok(),
                 }
             });
             // Wait in two halves, so that one stall of this process is not blamed on the host.
             let half = self.settings.timeout / 2;
             if timeout(half, &mut check).await.is_err() && timeout(half, &mut check).await.is_err() {
                 tracing::warn!(%host, "database host does not answer; closing its connections");
-                self.avoid(at);
-                self.monitored.lock().remove(&at);
+                self.avoid(endpoint);
+                self.monitored.lock().remove(&endpoint);
                 return;
             }
         }
     }
 
-    fn forget_if_unused(&self, at: Endpoint) -> bool {
+    fn forget_if_unused(&self, endpoint: Endpoint) -> bool {
         let mut monitored = self.monitored.lock();
-        monitored.get(&at).is_none_or(watch::Sender::is_closed) && monitored.remove(&at).is_some()
+        monitored.get(&endpoint).is_none_or(watch::Sender::is_closed) && monitored.remove(&endpoint).is_some()
     }
 }

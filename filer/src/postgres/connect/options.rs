@@ -9,8 +9,9 @@ use rustls::ClientConfig;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
 
+use super::error::AddressError;
 use super::syntax::Options;
-use super::{AddressError, tls};
+use super::tls;
 use crate::limits::{
     POSTGRES_CONNECT_TIMEOUT, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
     POSTGRES_KEEPALIVE_RETRIES, POSTGRES_STATEMENT_TIMEOUT,
@@ -126,7 +127,9 @@ fn apply(settings: &mut Settings, name: &str, value: &str) -> Result<(), &'stati
         }
         ("client_encoding", _) => return Err("must be UTF8"),
         ("gssencmode", _) => return Err("must be disable or prefer; use TLS for encryption"),
-        ("passfile" | "service", _) => return Err("is not supported; put its settings into the address"),
+        ("passfile" | "service", _) => {
+            return Err("is not supported; put its settings into the connection string");
+        }
         ("sslpassword", _) => return Err("is not supported; give `sslkey` an unencrypted key"),
         _ => return Err("is not supported; remove it"),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
-use super::AddressError;
+use super::error::AddressError;
 
 /// Option values by name. `host`, `hostaddr` and `port` are comma-separated lists.
 pub(super) type Options = BTreeMap<String, String>;

@@ -18,7 +18,7 @@ use super::*;
 use crate::postgres::Postgres;
 
 /// Only ends a test that would otherwise hang.
-const GIVE_UP: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn parse(text: &str) -> Address {
     Address::parse(text, None).unwrap()
@@ -26,7 +26,7 @@ fn parse(text: &str) -> Address {
 
 /// A client that waits for a reply sends nothing, so by default it would wait two hours.
 #[test]
-fn a_database_whose_machine_died_is_given_up_within_half_a_minute() {
+fn keepalives_detect_a_dead_host_within_30_seconds() {
     let address = parse("host=db user=haystore");
     let config = &address.0.settings.config;
     let (interval, retries) = (config.get_keepalives_interval(), config.get_keepalives_retries());
@@ -35,7 +35,7 @@ fn a_database_whose_machine_died_is_given_up_within_half_a_minute() {
 }
 
 #[test]
-fn both_forms_of_connection_string_are_read_like_libpq_does() {
+fn url_and_keyword_forms_parse_like_libpq() {
     let options = "connect_timeout=7 keepalives_count=9 tcp_user_timeout=1500 target_session_attrs=primary";
     let query = options.replace(' ', "&");
     for text in [
@@ -53,14 +53,14 @@ fn both_forms_of_connection_string_are_read_like_libpq_does() {
         assert_eq!(config.get_password(), Some(&b"it's a/"[..]), "{text}");
         assert_eq!((*timeout, config.get_keepalives_retries()), (Duration::from_secs(7), Some(9)));
         assert_eq!(config.get_tcp_user_timeout(), Some(&Duration::from_millis(1500)));
-        assert!(address.is_readable());
+        assert!(address.is_unencrypted_remote());
     }
-    assert!(!parse("postgres://%2Frun%2Fpostgresql,localhost,127.0.0.1/files").is_readable());
-    assert!(parse("host=localhost hostaddr=192.0.2.1").is_readable());
+    assert!(!parse("postgres://%2Frun%2Fpostgresql,localhost,127.0.0.1/files").is_unencrypted_remote());
+    assert!(parse("host=localhost hostaddr=192.0.2.1").is_unencrypted_remote());
 }
 
 #[test]
-fn a_refused_option_is_named_and_its_value_is_not() {
+fn option_error_names_the_option_but_not_its_value() {
     for (options, name) in [
         ("sslmode=secret", "sslmode"),
         ("sslmode=verify-ca", "sslrootcert"),
@@ -113,17 +113,17 @@ async fn open(text: &str) -> Result<Arc<Postgres>, String> {
     let (address, cluster) = (parse(text), ClusterId(uuid::Uuid::from_u128(5)));
     let deps = (SystemClock::shared(), SystemRandom::shared().unwrap());
     let opening = Postgres::open(&address, cluster, Durability::Sync, "here:1", deps);
-    tokio::time::timeout(GIVE_UP, opening).await.unwrap().map_err(|error| error.to_string())
+    tokio::time::timeout(TEST_TIMEOUT, opening).await.unwrap().map_err(|error| error.to_string())
 }
 
 async fn read(filer: &Arc<Postgres>) -> Result<(), hay_common::error::Failure> {
     let key = || keys::token(&hay_namespace::command::TokenHash([0; 32]));
     let query = move |rows: &dyn Rows| Ok(hay_namespace::rows::read::<TokenRow>(rows, &key()).map(drop)?);
-    tokio::time::timeout(GIVE_UP, filer.query(query)).await.unwrap()
+    tokio::time::timeout(TEST_TIMEOUT, filer.query(query)).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_that_accepts_connections_and_hangs_is_passed_over() {
+async fn hung_host_is_failed_over() {
     let (_server, port, _) = Server::start_with_tls();
     let (proxy_port, hangs) = proxy(port).await;
     let rest = "user=postgres dbname=postgres connect_timeout=2";
@@ -146,7 +146,7 @@ async fn a_host_that_accepts_connections_and_hangs_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_slow_statement_is_not_taken_for_a_hung_host() {
+async fn slow_statement_is_not_mistaken_for_a_hung_host() {
     let address = parse(&format!("{} connect_timeout=3", Server::shared().database()));
     address.connect().await.unwrap().batch_execute("SELECT pg_sleep(6)").await.unwrap();
 }
@@ -158,14 +158,14 @@ fn issue(dir: &Path, name: &str, extension: &str) -> String {
     openssl
         .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost".split(' '));
     openssl.args(["-config", "/dev/null", "-addext", extension]);
-    let ran =
+    let output =
         openssl.args(["-keyout", &format!("{path}.key"), "-out", &format!("{path}.crt")]).output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     path
 }
 
 #[tokio::test]
-async fn tls_options_work_and_certificate_errors_say_what_is_required() {
+async fn tls_options_work_and_errors_name_the_requirement() {
     let (mut server, port, certificate) = Server::start_with_tls();
     let dir = certificate.parent().unwrap();
     let trusted = format!("sslrootcert={}", certificate.display());
@@ -176,7 +176,7 @@ async fn tls_options_work_and_certificate_errors_say_what_is_required() {
         let address = parse(&format!("port={port} user=postgres dbname=postgres {host} {options}"));
         let sql = "SELECT concat(version, client_dn) FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         match address.connect().await {
-            Ok(link) => link.query_one(sql, &[]).await.unwrap().get::<_, String>(0),
+            Ok(connection) => connection.query_one(sql, &[]).await.unwrap().get::<_, String>(0),
             Err(error) => error.to_string(),
         }
     };
@@ -195,7 +195,7 @@ async fn tls_options_work_and_certificate_errors_say_what_is_required() {
     }
     assert_eq!(connect(&format!("sslmode=disable {trusted}")).await, "");
 
-    server.ask("postgres", &format!("ALTER SYSTEM SET ssl_ca_file = '{other}.crt'"));
+    server.psql("postgres", &format!("ALTER SYSTEM SET ssl_ca_file = '{other}.crt'"));
     let mut serve = |path: &str| {
         fs::write(&certificate, fs::read(format!("{path}.crt")).unwrap()).unwrap();
         fs::write(certificate.with_extension("key"), fs::read(format!("{path}.key")).unwrap()).unwrap();

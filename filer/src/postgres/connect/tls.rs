@@ -15,7 +15,7 @@ use rustls::server::ParsedCertificate;
 use rustls::version::{TLS12, TLS13};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::AddressError;
+use super::error::AddressError;
 use super::syntax::Options;
 
 /// Removes the TLS options from `options`. Returns `None` if connections use no TLS.
@@ -84,8 +84,8 @@ fn minor_version(options: &mut Options, name: &str) -> Result<Option<u8>, Addres
     }
 }
 
-fn unusable(path: &Path, why: impl Display) -> AddressError {
-    AddressError::Certificates { path: path.to_owned(), why: why.to_string() }
+fn unusable(path: &Path, reason: impl Display) -> AddressError {
+    AddressError::Certificates { path: path.to_owned(), reason: reason.to_string() }
 }
 
 fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, AddressError> {

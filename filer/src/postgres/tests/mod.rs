@@ -1,10 +1,10 @@
 //! Runs the test histories of the other engines on PostgreSQL, plus tests specific to a shared database.
 
 mod faults;
+mod multi_filer;
 mod plans;
+mod scans;
 mod shared_index;
-mod side_by_side;
-mod walks;
 
 use std::cell::RefCell;
 use std::sync::OnceLock;
@@ -34,90 +34,94 @@ fn deps() -> (SharedClock, SharedRandom) {
 
 /// Opens the database at `url` as a filer. `is_distributed` imitates Citus: tables are not partitioned and
 /// all writes are exclusive.
-async fn opened(url: &str, is_distributed: bool) -> Arc<Postgres> {
+async fn open_filer(url: &str, is_distributed: bool) -> Arc<Postgres> {
     let address = Address::parse(url, None).unwrap();
     let client = address.connect().await.unwrap();
     migrations::migrate(&client, CLUSTER, is_distributed).await.unwrap();
-    Postgres::over(&address, Durability::Sync, "here:1", Isolation { is_distributed }, deps()).unwrap()
+    Postgres::with_pool(&address, Durability::Sync, "here:1", Isolation { is_distributed }, deps()).unwrap()
 }
 
 /// How the commands of a history are applied.
 #[derive(Debug, Clone, Copy)]
-struct How {
+struct RunMode {
     is_distributed: bool,
     /// Run client commands in a lane, as if concurrently with others.
-    beside: bool,
+    concurrent: bool,
     /// Apply each batch in one transaction.
-    together: bool,
+    batched: bool,
 }
 
-struct Stored {
+struct TestEngine {
     url: String,
-    how: How,
+    mode: RunMode,
     postgres: Arc<Postgres>,
     applied: usize,
 }
 
-impl Stored {
-    fn new(how: How) -> Self {
+impl TestEngine {
+    fn new(mode: RunMode) -> Self {
         let url = Server::shared().database();
-        let postgres = runtime().block_on(opened(&url, how.is_distributed));
-        Self { url, how, postgres, applied: 0 }
+        let postgres = runtime().block_on(open_filer(&url, mode.is_distributed));
+        Self { url, mode, postgres, applied: 0 }
     }
 
     fn transaction(&self, proposals: &[Proposal]) -> Vec<Reply> {
         let is_client = proposals.iter().all(|proposal| matches!(proposal.op, Op::Client(_)));
-        let beside = self.how.beside && is_client && !self.how.is_distributed;
-        let turn = if beside { Turn::of(tenant()) } else { Turn::Alone };
-        let asked = proposals.iter().map(|p| Asked { proposal: p.clone(), tenant: Some(tenant()) }).collect();
-        let replies = runtime().block_on(self.postgres.apply(asked, turn, None)).unwrap();
+        let concurrent = self.mode.concurrent && is_client && !self.mode.is_distributed;
+        let lock_mode = if concurrent { LockMode::for_tenant(tenant()) } else { LockMode::Exclusive };
+        let request = proposals
+            .iter()
+            .map(|p| TenantProposal { proposal: p.clone(), tenant: Some(tenant()) })
+            .collect();
+        let replies = runtime().block_on(self.postgres.apply(request, lock_mode, None)).unwrap();
         replies.into_iter().map(Result::unwrap).collect()
     }
 }
 
-impl Engine for Stored {
+impl Engine for TestEngine {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
         self.applied += proposals.len();
-        let at_once = if self.how.together { proposals.len() } else { 1 };
-        proposals.chunks(at_once).flat_map(|some| self.transaction(some)).collect()
+        let batch_size = if self.mode.batched { proposals.len() } else { 1 };
+        proposals.chunks(batch_size).flat_map(|batch| self.transaction(batch)).collect()
     }
 
-    fn read(&self, look: &mut dyn FnMut(&dyn Rows)) {
-        let look = RefCell::new(look);
-        let seen = self.postgres.look(&|rows| {
-            (look.borrow_mut())(rows);
+    fn read(&self, query: &mut dyn FnMut(&dyn Rows)) {
+        let query = RefCell::new(query);
+        let seen = self.postgres.query_blocking(&|rows| {
+            (query.borrow_mut())(rows);
             Ok(())
         });
         seen.unwrap();
     }
 
     fn restart(&mut self, _crash: bool) {
-        self.postgres = runtime().block_on(opened(&self.url, self.how.is_distributed));
+        self.postgres = runtime().block_on(open_filer(&self.url, self.mode.is_distributed));
     }
 }
 
-fn lives_random_histories(seeds: std::ops::Range<u64>) -> usize {
+fn run_random_histories(seeds: std::ops::Range<u64>) -> usize {
     let mut operations = 0;
     for seed in seeds {
-        let how = How { is_distributed: seed % 8 == 0, beside: seed % 8 != 1, together: seed % 2 == 0 };
+        let mode =
+            RunMode { is_distributed: seed % 8 == 0, concurrent: seed % 8 != 1, batched: seed % 2 == 0 };
         let run = std::panic::catch_unwind(|| {
-            let mut stored = Stored::new(how);
+            let mut stored = TestEngine::new(mode);
             let mut history = History::new(&mut stored, seed);
             history.run(120);
             history.finish();
             stored.applied
         });
-        operations += run.unwrap_or_else(|_| panic!("{how:?}, seed {seed}"));
+        operations += run.unwrap_or_else(|_| panic!("{mode:?}, seed {seed}"));
     }
     operations
 }
 
 #[test]
-fn random_histories_agree_with_the_reference_in_postgresql() {
+fn random_histories_match_the_model_on_postgres() {
     let each = hay_simulated_disk::seed_count(16);
     let halves = std::thread::scope(|threads| {
         let halves = [1000..1000 + each, 1000 + each..1000 + 2 * each]
-            .map(|seeds| threads.spawn(|| lives_random_histories(seeds)));
+            .map(|seeds| threads.spawn(|| run_random_histories(seeds)));
         halves.map(|half| half.join().expect("both halves"))
     });
     let operations: usize = halves.iter().sum();
@@ -129,121 +133,153 @@ fn commands(count: u64) -> Vec<Proposal> {
     let mut all =
         vec![bootstrap(), Proposal { wall_ms: START_MS, op: Op::OpenSessions { sessions: vec![session] } }];
     all.extend((1..=count).map(|n| {
-        let wanted = put(&format!("d{}/{n}", n % 7), with_copy(n % 50, u128::from(n) + 100));
-        let command = ClientCommand { token: TOKEN, session, sequence: n, action: Action::PutFile(wanted) };
+        let put_file = put(&format!("d{}/{n}", n % 7), with_copy(n % 50, u128::from(n) + 100));
+        let command = ClientCommand { token: TOKEN, session, sequence: n, action: Action::PutFile(put_file) };
         Proposal { wall_ms: START_MS + n, op: Op::Client(command) }
     }));
     all
 }
 
 #[test]
-fn it_holds_the_same_rows_as_every_engine() {
+fn rows_match_the_memory_engine() {
     let mut memory = MemoryRows::new();
-    let replies: Vec<_> = commands(200).chunks(17).map(|some| Engine::apply(&mut memory, some)).collect();
-    for (is_distributed, beside, together) in
+    let replies: Vec<_> = commands(200).chunks(17).map(|batch| Engine::apply(&mut memory, batch)).collect();
+    for (is_distributed, concurrent, batched) in
         [(false, true, true), (false, true, false), (false, false, true), (true, false, true)]
     {
-        let how = How { is_distributed, beside, together };
-        let mut stored = Stored::new(how);
+        let mode = RunMode { is_distributed, concurrent, batched };
+        let mut stored = TestEngine::new(mode);
         assert!(
-            commands(200).chunks(17).map(|some| stored.apply(some)).eq(replies.iter().cloned()),
-            "{how:?}"
+            commands(200).chunks(17).map(|batch| stored.apply(batch)).eq(replies.iter().cloned()),
+            "{mode:?}"
         );
-        assert_eq!(dump(&stored), dump(&memory), "{how:?}");
+        assert_eq!(dump(&stored), dump(&memory), "{mode:?}");
         stored.restart(true);
-        assert_eq!(dump(&stored), dump(&memory), "{how:?}, after a restart");
+        assert_eq!(dump(&stored), dump(&memory), "{mode:?}, after a restart");
     }
 }
 
 #[test]
-fn tenants_share_in_it() {
+fn sharing_on_postgres() {
     for is_distributed in [false, true] {
-        market::tenants_share(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        multi_tenant::check_shares(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn tenants_are_charged_in_it() {
+fn charging_on_postgres() {
     for is_distributed in [false, true] {
-        charged::tenants_are_charged(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        charging_suite::check_charging(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn tenants_trade_in_it() {
-    let how = How { is_distributed: false, beside: true, together: true };
-    trade::trades(&mut Stored::new(how), 200, 80);
+fn random_sharing_on_postgres() {
+    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    sharing_history::run_sharing_history(&mut TestEngine::new(mode), 200, 80);
 }
 
 #[test]
-fn files_are_cut_in_it() {
+fn chunking_policies_on_postgres() {
     for is_distributed in [false, true] {
-        chunked::files_are_cut(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        chunking_suite::check_chunking(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn tenants_encrypt_in_it() {
+fn encryption_on_postgres() {
     for is_distributed in [false, true] {
-        encrypted::tenants_encrypt(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        encryption_suite::check_encryption(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn tenants_link_to_each_other_in_it() {
+fn links_on_postgres() {
     for is_distributed in [false, true] {
-        linked::tenants_link(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        link_suite::check_links(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn tenants_use_a_space_in_it() {
+fn shared_namespaces_on_postgres() {
     for is_distributed in [false, true] {
-        spaces::tenants_use_a_space(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        namespace_suite::check_shared_namespaces(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn files_come_by_several_requests_in_it() {
+fn resumable_uploads_on_postgres() {
     for (is_distributed, seed) in [(false, 200), (true, 201)] {
-        let mut stored = Stored::new(How { is_distributed, beside: true, together: true });
-        uploading::Uploads::new(&mut stored, seed).run(100);
+        let mut stored = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+        upload_history::UploadHistory::new(&mut stored, seed).run(100);
     }
 }
 
 #[test]
-fn large_files_fold_in_it() {
+fn manifest_dedup_on_postgres() {
     for (is_distributed, seed) in [(false, 400), (true, 401)] {
-        let mut stored = Stored::new(How { is_distributed, beside: true, together: true });
-        folded::large_files_fold(&mut stored, seed, 12);
-        folded::shared_leaves_are_taken_back(&mut Stored::new(stored.how));
+        let mut stored = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+        leaf_suite::run_leaf_history(&mut stored, seed, 12);
+        leaf_suite::check_revoked_leaves(&mut TestEngine::new(stored.mode));
     }
 }
 
 #[test]
-fn files_are_made_of_others_in_it() {
+fn compose_on_postgres() {
     for is_distributed in [false, true] {
-        let how = How { is_distributed, beside: true, together: true };
-        composed::files_are_made_of_others(&mut Stored::new(how));
+        let mode = RunMode { is_distributed, concurrent: true, batched: true };
+        compose_suite::check_compose(&mut TestEngine::new(mode));
     }
 }
 
 #[test]
-fn tenants_have_users_in_it() {
+fn users_on_postgres() {
     for is_distributed in [false, true] {
-        staff::lets_users_in(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        principal_suite::check_principals(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn it_keeps_an_audit_log() {
+fn audit_log_on_postgres() {
     for is_distributed in [false, true] {
-        audited::keeps_an_audit_log(&mut Stored::new(How { is_distributed, beside: true, together: true }));
+        audit_suite::check_audit_log(&mut TestEngine::new(RunMode {
+            is_distributed,
+            concurrent: true,
+            batched: true,
+        }));
     }
 }
 
 #[test]
-fn tables_are_made_once_and_those_of_a_newer_program_are_left_alone() {
+fn migrations_run_once_and_newer_schema_is_refused() {
     let server = Server::shared();
     let url = server.database();
     let database = url.rsplit('=').next().unwrap();
@@ -256,12 +292,12 @@ fn tables_are_made_once_and_those_of_a_newer_program_are_left_alone() {
         assert!(one.is_ok() && other.is_ok());
         let foreign = opening_of(ClusterId::from_random(6)).await;
         assert!(matches!(foreign, Err(OpenError::Foreign { found: CLUSTER, .. })));
-        server.ask(database, "INSERT INTO haystore_versions VALUES (99, now())");
+        server.psql(database, "INSERT INTO haystore_versions VALUES (99, now())");
         match opening().await {
             Err(OpenError::Newer { found, .. }) => assert_eq!(found, 99),
             other => panic!("{:?}", other.err()),
         }
     });
-    assert_eq!(server.ask(database, "SELECT count(*) FROM haystore_versions WHERE version = 1"), "1");
-    assert_eq!(server.ask(database, "SELECT count(*) FROM pg_class WHERE relname ~ '^files_[0-9]+$'"), "16");
+    assert_eq!(server.psql(database, "SELECT count(*) FROM haystore_versions WHERE version = 1"), "1");
+    assert_eq!(server.psql(database, "SELECT count(*) FROM pg_class WHERE relname ~ '^files_[0-9]+$'"), "16");
 }

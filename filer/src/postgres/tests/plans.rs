@@ -12,56 +12,56 @@ use crate::postgres::tables::table_of;
 
 /// Returns the lines of a statement's query plan.
 async fn plan(
-    link: &deadpool_postgres::ClientWrapper,
+    connection: &deadpool_postgres::ClientWrapper,
     sql: &str,
     values: &[&(dyn ToSql + Sync)],
 ) -> Vec<String> {
-    let plan = link.query(&format!("EXPLAIN (COSTS OFF) {sql}"), values).await.unwrap();
+    let plan = connection.query(&format!("EXPLAIN (COSTS OFF) {sql}"), values).await.unwrap();
     plan.iter().map(|row| row.get(0)).collect()
 }
 
 #[test]
-fn a_path_and_a_listing_look_into_one_partition_and_what_is_shared_into_the_gin_index() {
+fn queries_use_one_partition_or_the_gin_index() {
     let server = Server::shared();
     let url = server.database();
     let database = url.rsplit('=').next().unwrap();
     let address = Address::parse(&url, None).unwrap();
     runtime().block_on(async {
-        opened(&url, false).await;
-        let link = address.connect().await.unwrap();
+        open_filer(&url, false).await;
+        let connection = address.connect().await.unwrap();
         let files = table_of(Family::Entry as u8);
-        let one = files.one(&keys::entry(tenant(), b"d/f"), false);
+        let one = files.select_one(&keys::entry(tenant(), b"d/f"), false);
         let listing = files.page(&keys::under(keys::entry(tenant(), b"d/")), Order::Forward, 100);
         let all = files.page(&keys::under(keys::entry(tenant(), b"")), Order::Reverse, 100);
         for Statement { sql, values } in [one, listing, all] {
             let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|value| value as _).collect();
-            let plan = plan(&link, &sql, &values).await;
+            let plan = plan(&connection, &sql, &values).await;
             let words = plan.iter().flat_map(|line| line.split(' '));
             let partitions: BTreeSet<&str> = words.filter(|word| word.ends_with("_pkey")).collect();
             assert_eq!(partitions.len(), 1, "{sql}: {plan:#?}");
             assert!(!plan.iter().any(|line| line.contains("Seq Scan") || line.contains("Sort ")), "{plan:#?}");
         }
         SharedContent::at(&address, CLUSTER).await.unwrap().deploy().await.unwrap();
-        server.ask(
+        server.psql(
             database,
             "INSERT INTO shared_content_index SELECT md5(n::text), gen_random_uuid(), ARRAY[gen_random_uuid()] \
              FROM generate_series(1, 5000) AS n; ANALYZE shared_content_index",
         );
-        let plan = plan(&link, shared::INDEXED, &[&tenant().0, &"", &100i64]).await;
+        let plan = plan(&connection, shared_content::INDEXED, &[&tenant().0, &"", &100i64]).await;
         assert!(plan.iter().any(|line| line.contains("idx_shared_tenants")), "{plan:#?}");
     });
 }
 
 #[test]
-fn with_tls_the_database_has_to_be_vouched_for() {
+fn tls_requires_a_trusted_certificate() {
     let (_server, port, certificate) = Server::start_with_tls();
     let url = format!("host=localhost port={port} user=postgres dbname=postgres sslmode=require");
     runtime().block_on(async {
         let trusted = Address::parse(&url, Some(&certificate)).unwrap();
-        assert!(!trusted.is_readable());
-        let link = trusted.connect().await.unwrap();
-        let asked = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
-        assert!(link.query_one(asked, &[]).await.unwrap().get::<_, bool>(0));
+        assert!(!trusted.is_unencrypted_remote());
+        let connection = trusted.connect().await.unwrap();
+        let request = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+        assert!(connection.query_one(request, &[]).await.unwrap().get::<_, bool>(0));
         // No system root has signed the certificate, and the system may have no roots at all.
         match Address::parse(&url, None) {
             Ok(unknown) => assert!(unknown.connect().await.is_err()),
@@ -75,12 +75,12 @@ fn with_tls_the_database_has_to_be_vouched_for() {
 /// By default, with a reply unacknowledged by a dead machine, the database would hold its locks for 15
 /// minutes.
 #[test]
-fn the_database_gives_up_a_filer_that_takes_no_answer() {
+fn session_sets_tcp_user_timeout() {
     let (_server, port, _) = Server::start_with_tls();
     let address = Address::parse(&format!("host=localhost port={port} user=postgres dbname=postgres"), None);
     runtime().block_on(async {
-        let link = address.unwrap().connect().await.unwrap();
+        let connection = address.unwrap().connect().await.unwrap();
         let set = "SELECT setting::bigint FROM pg_settings WHERE name = 'tcp_user_timeout'";
-        assert_eq!(link.query_one(set, &[]).await.unwrap().get::<_, i64>(0), 10_000);
+        assert_eq!(connection.query_one(set, &[]).await.unwrap().get::<_, i64>(0), 10_000);
     });
 }

@@ -5,15 +5,15 @@ mod histories;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::EntryId;
-use hay_namespace::model::market::{Market, of, share_of, token};
-use hay_namespace::model::spaces::file;
-use hay_namespace::model::staff::permit;
-use hay_namespace::permissions::{Grantee, Permit, PermitChange};
+use hay_namespace::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
+use hay_namespace::model::namespace_suite::file;
+use hay_namespace::model::principal_suite::permit;
+use hay_namespace::permissions::{Grantee, PermissionChange, SetPermission};
 use hay_namespace::shares::CreateShare;
 use hay_permissions::Relation;
 
 use super::*;
-use crate::postgres::shared::files::MERGE;
+use crate::postgres::shared_content::files::MERGE;
 
 /// The access query from the requirements, verbatim.
 const IS_SHARED: &str = "SELECT EXISTS (SELECT 1 FROM shared_content_index WHERE content_hash = $1 AND ( \
@@ -24,7 +24,7 @@ type IndexRows = BTreeMap<(String, TenantId), (String, BTreeSet<TenantId>)>;
 
 /// Applies commands to PostgreSQL and to a copy in memory, which serves the test driver's many reads.
 struct Mirrored {
-    stored: Stored,
+    stored: TestEngine,
     memory: MemoryRows,
 }
 
@@ -35,8 +35,8 @@ impl Engine for Mirrored {
         replies
     }
 
-    fn read(&self, look: &mut dyn FnMut(&dyn Rows)) {
-        look(&self.memory);
+    fn read(&self, query: &mut dyn FnMut(&dyn Rows)) {
+        query(&self.memory);
     }
 
     fn restart(&mut self, _crash: bool) {}
@@ -46,17 +46,17 @@ impl Engine for Mirrored {
 struct Index {
     steps: SharedContent,
     postgres: Arc<Postgres>,
-    link: deadpool_postgres::ClientWrapper,
+    connection: deadpool_postgres::ClientWrapper,
     url: String,
 }
 
 fn database(is_distributed: bool) -> (Mirrored, Index) {
-    let stored = Stored::new(How { is_distributed, beside: true, together: true });
+    let stored = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
     let address = Address::parse(&stored.url, None).unwrap();
     let index = Index {
         steps: runtime().block_on(SharedContent::at(&address, CLUSTER)).unwrap(),
         postgres: stored.postgres.clone(),
-        link: runtime().block_on(address.connect()).unwrap(),
+        connection: runtime().block_on(address.connect()).unwrap(),
         url: stored.url.clone(),
     };
     (Mirrored { stored, memory: MemoryRows::new() }, index)
@@ -80,7 +80,7 @@ impl Index {
     }
 
     fn sql(&self, sql: &str) -> Vec<tokio_postgres::Row> {
-        runtime().block_on(self.link.query(sql, &[])).unwrap()
+        runtime().block_on(self.connection.query(sql, &[])).unwrap()
     }
 
     fn rows(&self) -> IndexRows {
@@ -94,18 +94,22 @@ impl Index {
     /// The tenants among the first three for which the query finds a content.
     fn has(&self, content: u64) -> Vec<u8> {
         let hash = chunk(content).hash.to_string();
-        let has =
-            |n: &u8| runtime().block_on(self.link.query_one(IS_SHARED, &[&hash, &of(*n).0])).unwrap().get(0);
+        let has = |n: &u8| {
+            runtime()
+                .block_on(self.connection.query_one(IS_SHARED, &[&hash, &tenant_id(*n).0]))
+                .unwrap()
+                .get(0)
+        };
         (1..=3).filter(has).collect()
     }
 
     fn list(&self, n: u8) -> Vec<(String, u64)> {
-        runtime().block_on(self.steps.of(of(n), "", 1_000)).unwrap()
+        runtime().block_on(self.steps.of(tenant_id(n), "", 1_000)).unwrap()
     }
 }
 
 fn tenant_named(n: u8) -> Grantee {
-    Grantee::Tenant { name: of(n).to_string() }
+    Grantee::Tenant { name: tenant_id(n).to_string() }
 }
 
 fn grant(path: &str, n: u8) -> Action {
@@ -113,14 +117,14 @@ fn grant(path: &str, n: u8) -> Action {
 }
 
 fn revoke(path: &str, to: Grantee) -> Action {
-    let change = PermitChange::Revoke { relation: None };
-    Action::Permit(Permit { path: path.to_owned(), to, change, idempotency: None })
+    let change = PermissionChange::Revoke { relation: None };
+    Action::SetPermission(SetPermission { path: path.to_owned(), to, change, idempotency: None })
 }
 
 #[test]
-fn the_steps_cover_what_changes_between_them() {
+fn changes_between_steps_are_indexed() {
     let (mut engine, index) = database(false);
-    let (mut market, steps) = (Market::open(&mut engine, 3), &index.steps);
+    let (mut market, steps) = (MultiTenant::open(&mut engine, 3), &index.steps);
     for n in 1..=4 {
         market.act(1, file(&format!("f{n}"), n)).unwrap();
     }
@@ -131,11 +135,11 @@ fn the_steps_cover_what_changes_between_them() {
     assert_eq!(index.list(2), listed(&[1]), "without the index");
     runtime().block_on(async {
         assert_eq!(steps.steps().await.unwrap(), Steps::default());
-        assert!(matches!(steps.fill(&mut |_| ()).await, Err(StepError::Before(_))));
+        assert!(matches!(steps.fill(&mut |_| ()).await, Err(StepError::OutOfOrder(_))));
         steps.deploy().await.unwrap();
-        assert!(matches!(steps.write(&mut |_| ()).await, Err(StepError::Before(_))));
+        assert!(matches!(steps.write(&mut |_| ()).await, Err(StepError::OutOfOrder(_))));
         steps.fill(&mut |_| ()).await.unwrap();
-        assert!(matches!(steps.read().await, Err(StepError::Before(_))));
+        assert!(matches!(steps.read().await, Err(StepError::OutOfOrder(_))));
     });
     assert_eq!([1, 2, 3].map(|n| index.has(n)), [vec![1, 2], vec![1, 2, 3], vec![]]);
     market.revoke(1, 1).unwrap();
@@ -149,9 +153,9 @@ fn the_steps_cover_what_changes_between_them() {
 }
 
 #[test]
-fn a_single_file_needs_no_job() {
+fn single_file_is_indexed_without_a_job() {
     let (mut engine, index) = database(false);
-    let mut market = Market::open(&mut engine, 3);
+    let mut market = MultiTenant::open(&mut engine, 3);
     runtime().block_on(index.take_steps());
     market.act(1, file("d/f", 1)).unwrap();
     market.put(3, "equal bytes", with_copy(1, 301));
@@ -172,9 +176,9 @@ fn a_single_file_needs_no_job() {
 }
 
 #[test]
-fn a_revoked_directory_is_unreadable_at_once_and_leaves_the_index_page_by_page() {
+fn revoked_directory_leaves_the_index_page_by_page() {
     let (mut engine, index) = database(false);
-    let mut market = Market::open(&mut engine, 3);
+    let mut market = MultiTenant::open(&mut engine, 3);
     runtime().block_on(index.take_steps());
     let files = crate::limits::SHARED_INDEX_PAGE_FILES as u64 + 10;
     let puts =
@@ -187,15 +191,15 @@ fn a_revoked_directory_is_unreadable_at_once_and_leaves_the_index_page_by_page()
     assert_eq!(market.reads(2, "imported/1"), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(index.rows().len(), 10, "the revocation itself removes one page");
     // Each page is processed by a newly started filer.
-    let restarted = || runtime().block_on(opened(&index.url, false));
+    let restarted = || runtime().block_on(open_filer(&index.url, false));
     while runtime().block_on(restarted().shared_index_step(market.wall_ms, 4)).unwrap() {}
     assert_eq!(index.rows(), IndexRows::new());
 }
 
 #[test]
-fn a_directory_that_changes_during_its_job_is_processed_again() {
+fn directory_changed_during_its_job_is_reprocessed() {
     let (mut engine, index) = database(false);
-    let mut market = Market::open(&mut engine, 3);
+    let mut market = MultiTenant::open(&mut engine, 3);
     runtime().block_on(index.take_steps());
     for n in 1..=6 {
         market.act(1, file(&format!("d/{n}"), n)).unwrap();
@@ -209,9 +213,9 @@ fn a_directory_that_changes_during_its_job_is_processed_again() {
 }
 
 #[test]
-fn an_index_that_earlier_filers_wrote_is_rebuilt() {
+fn index_of_older_release_is_rebuilt() {
     let (mut engine, index) = database(false);
-    let mut market = Market::open(&mut engine, 3);
+    let mut market = MultiTenant::open(&mut engine, 3);
     for n in 1..=3 {
         market.act(1, file(&format!("f{n}"), n)).unwrap();
         market
@@ -225,7 +229,9 @@ fn an_index_that_earlier_filers_wrote_is_rebuilt() {
     let (old_tables, _) =
         include_str!("../migrations/shared_content.sql").split_once("-- Earlier releases").unwrap();
     let all_steps = "UPDATE shared_content_steps SET is_filled = true, is_written = true, is_read = true";
-    runtime().block_on(index.link.batch_execute(&format!("{old_tables}; {all_steps}; {wrong_row}"))).unwrap();
+    runtime()
+        .block_on(index.connection.batch_execute(&format!("{old_tables}; {all_steps}; {wrong_row}")))
+        .unwrap();
     market.revoke(1, 3).unwrap();
     let is_rebuilt = || {
         assert!(!runtime().block_on(index.steps.steps()).unwrap().filled);
@@ -246,7 +252,7 @@ fn an_index_that_earlier_filers_wrote_is_rebuilt() {
 fn concurrent_filers_and_steps_lose_no_change() {
     const ROUNDS: u64 = 40;
     let (mut engine, index) = database(false);
-    let mut market = Market::open(&mut engine, 3);
+    let mut market = MultiTenant::open(&mut engine, 3);
     let mut scripts = Vec::new();
     for n in 1..=3 {
         let mut actions = Vec::new();
@@ -267,29 +273,32 @@ fn concurrent_filers_and_steps_lose_no_change() {
         let command = |action| ClientCommand { token: token(n), ..market.command(action) };
         scripts.push(actions.into_iter().map(command).collect::<Vec<_>>());
     }
-    let is_over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     runtime().block_on(async {
         let writers = futures::future::join_all(scripts.into_iter().map(async |script| {
-            let filer = opened(&index.url, false).await;
+            let filer = open_filer(&index.url, false).await;
             for command in script {
                 let reply = filer.propose(Proposal { wall_ms: START_MS, op: Op::Client(command) }).await;
                 assert!(matches!(reply, Ok(Reply::Client(Ok(_)))), "{reply:?}");
             }
         }));
         let job = async {
-            while !is_over.load(Ordering::Relaxed) {
+            while !is_done.load(Ordering::Relaxed) {
                 index.postgres.shared_index_step(START_MS, 3).await.unwrap();
             }
         };
         let others = async {
             futures::join!(writers, index.take_steps());
-            is_over.store(true, Ordering::Relaxed);
+            is_done.store(true, Ordering::Relaxed);
         };
         futures::join!(job, others);
     });
     index.finish_jobs(START_MS);
     let row = |n: u8, round: u64| {
-        ((chunk(round % 13).hash.to_string(), of(n)), ("explicit".to_owned(), [of(n % 3 + 1)].into()))
+        (
+            (chunk(round % 13).hash.to_string(), tenant_id(n)),
+            ("explicit".to_owned(), [tenant_id(n % 3 + 1)].into()),
+        )
     };
     let expected: IndexRows =
         (1..=3).flat_map(|n| (ROUNDS - 9..ROUNDS).map(move |round| row(n, round))).collect();
@@ -297,10 +306,10 @@ fn concurrent_filers_and_steps_lose_no_change() {
 }
 
 #[test]
-fn an_index_row_is_recomputed_without_reading_every_file_of_its_content() {
+fn index_row_update_does_not_scan_all_files() {
     let (_engine, index) = database(false);
     runtime().block_on(index.steps.deploy()).unwrap();
-    let (owner, other) = (of(1), of(2));
+    let (owner, other) = (tenant_id(1), tenant_id(2));
     // Filers prepare the statement while the tables are still empty.
     index.sql(&format!("PREPARE merge_rows AS {MERGE}"));
     let merge = format!("EXECUTE merge_rows('{{{owner}}}', '{{h}}')");

@@ -16,12 +16,11 @@
 
 use uuid::Uuid;
 
-use super::ConversionError;
-use crate::postgres::{Holds, OpenError};
+use crate::postgres::DatabaseState;
 
 /// The recorded state of a filer's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Says {
+pub(super) struct DirState {
     /// The directory holds metadata, active or not.
     pub has_files: bool,
     /// The directory is marked inactive in favour of a database.
@@ -32,7 +31,7 @@ pub(super) struct Says {
 
 /// The work that remains for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum NextStep {
     /// The move is already complete.
     Done,
     /// Copy all rows.
@@ -45,7 +44,7 @@ pub(super) enum Step {
 
 /// Why a move is impossible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hindrance {
+pub(super) enum Blocker {
     /// The directory holds no active metadata.
     NoFiles,
     /// The directory already holds active metadata.
@@ -55,50 +54,40 @@ pub(super) enum Hindrance {
     /// The database already holds active metadata.
     DatabaseInUse,
     /// The database was exported to a different directory.
-    Elsewhere,
+    MovedElsewhere,
 }
 
-impl Hindrance {
-    pub fn into_error(self, dir: &std::path::Path) -> ConversionError {
-        match self {
-            Self::NoFiles => ConversionError::Nothing(dir.to_owned()),
-            Self::FilesInUse => ConversionError::There(dir.to_owned()),
-            Self::EmptyDatabase => ConversionError::Empty,
-            Self::DatabaseInUse => OpenError::NotEmpty.into(),
-            Self::Elsewhere => OpenError::Left.into(),
-        }
-    }
-}
-
-fn by_the_same(files: Says, left: Option<Uuid>) -> bool {
-    files.has_files && left.is_some() && files.moved == left
+fn is_same_move(files: DirState, move_id: Option<Uuid>) -> bool {
+    files.has_files && move_id.is_some() && files.moved == move_id
 }
 
 /// Plans an import into the database.
-pub(super) fn into_database(files: Says, database: Holds) -> Result<Step, Hindrance> {
+pub(super) fn into_database(files: DirState, database: DatabaseState) -> Result<NextStep, Blocker> {
     match database {
-        _ if !files.has_files && !files.in_postgres => Err(Hindrance::NoFiles),
-        Holds::Old(left) if !by_the_same(files, left) => Err(Hindrance::Elsewhere),
-        Holds::Old(_) if files.in_postgres => Ok(Step::Finish),
+        _ if !files.has_files && !files.in_postgres => Err(Blocker::NoFiles),
+        DatabaseState::Inactive(move_id) if !is_same_move(files, move_id) => Err(Blocker::MovedElsewhere),
+        DatabaseState::Inactive(_) if files.in_postgres => Ok(NextStep::Finish),
         // The database holds an import that was never activated, or the stale source of an export to these
         // files.
-        Holds::Old(_) => Ok(Step::Replace),
-        Holds::All if files.in_postgres => Ok(Step::Done),
-        Holds::All => Err(Hindrance::DatabaseInUse),
-        Holds::Nothing if files.in_postgres => Err(Hindrance::NoFiles),
-        Holds::Nothing => Ok(Step::Copy),
+        DatabaseState::Inactive(_) => Ok(NextStep::Replace),
+        DatabaseState::Active if files.in_postgres => Ok(NextStep::Done),
+        DatabaseState::Active => Err(Blocker::DatabaseInUse),
+        DatabaseState::Empty if files.in_postgres => Err(Blocker::NoFiles),
+        DatabaseState::Empty => Ok(NextStep::Copy),
     }
 }
 
 /// Plans an export from the database.
-pub(super) fn out_of_database(files: Says, database: Holds) -> Result<Step, Hindrance> {
+pub(super) fn out_of_database(files: DirState, database: DatabaseState) -> Result<NextStep, Blocker> {
     let in_use = files.has_files && !files.in_postgres;
     match database {
-        Holds::Old(left) if by_the_same(files, left) => Ok(if in_use { Step::Done } else { Step::Finish }),
-        _ if in_use => Err(Hindrance::FilesInUse),
-        Holds::Old(_) => Err(Hindrance::Elsewhere),
-        Holds::Nothing => Err(Hindrance::EmptyDatabase),
-        Holds::All => Ok(Step::Copy),
+        DatabaseState::Inactive(move_id) if is_same_move(files, move_id) => {
+            Ok(if in_use { NextStep::Done } else { NextStep::Finish })
+        }
+        _ if in_use => Err(Blocker::FilesInUse),
+        DatabaseState::Inactive(_) => Err(Blocker::MovedElsewhere),
+        DatabaseState::Empty => Err(Blocker::EmptyDatabase),
+        DatabaseState::Active => Ok(NextStep::Copy),
     }
 }
 
@@ -106,36 +95,37 @@ pub(super) fn out_of_database(files: Says, database: Holds) -> Result<Step, Hind
 mod tests {
     use super::*;
 
-    const NEW: Says = Says { has_files: false, in_postgres: false, moved: None };
-    const USED: Says = Says { has_files: true, in_postgres: false, moved: Some(Uuid::from_u128(1)) };
+    const NEW: DirState = DirState { has_files: false, in_postgres: false, moved: None };
+    const ACTIVE: DirState =
+        DirState { has_files: true, in_postgres: false, moved: Some(Uuid::from_u128(1)) };
     /// A directory whose files are marked inactive.
-    const NOTED: Says = Says { in_postgres: true, ..USED };
+    const INACTIVE: DirState = DirState { in_postgres: true, ..ACTIVE };
     /// The directory of a filer that has always used a database.
-    const NEVER: Says = Says { has_files: false, in_postgres: true, moved: None };
-    const OURS: Holds = Holds::Old(Some(Uuid::from_u128(1)));
-    const OTHERS: Holds = Holds::Old(Some(Uuid::from_u128(2)));
+    const NEVER_LOCAL: DirState = DirState { has_files: false, in_postgres: true, moved: None };
+    const OURS: DatabaseState = DatabaseState::Inactive(Some(Uuid::from_u128(1)));
+    const OTHERS: DatabaseState = DatabaseState::Inactive(Some(Uuid::from_u128(2)));
 
     #[test]
-    fn every_state_has_its_step() {
-        use Hindrance::*;
-        use Step::*;
+    fn plan_covers_every_state() {
+        use Blocker::*;
+        use NextStep::*;
         for (files, database, into, out) in [
-            (NEW, Holds::Nothing, Err(NoFiles), Err(EmptyDatabase)),
-            (NEW, Holds::All, Err(NoFiles), Ok(Copy)),
-            (NEW, OTHERS, Err(NoFiles), Err(Elsewhere)),
-            (NEW, Holds::Old(None), Err(NoFiles), Err(Elsewhere)),
-            (USED, Holds::Nothing, Ok(Copy), Err(FilesInUse)),
-            (USED, Holds::All, Err(DatabaseInUse), Err(FilesInUse)),
-            (USED, OURS, Ok(Replace), Ok(Done)),
-            (USED, OTHERS, Err(Elsewhere), Err(FilesInUse)),
-            (USED, Holds::Old(None), Err(Elsewhere), Err(FilesInUse)),
-            (NOTED, Holds::Nothing, Err(NoFiles), Err(EmptyDatabase)),
-            (NOTED, Holds::All, Ok(Done), Ok(Copy)),
-            (NOTED, OURS, Ok(Finish), Ok(Finish)),
-            (NOTED, OTHERS, Err(Elsewhere), Err(Elsewhere)),
-            (NEVER, Holds::All, Ok(Done), Ok(Copy)),
-            (NEVER, Holds::Nothing, Err(NoFiles), Err(EmptyDatabase)),
-            (NEVER, OTHERS, Err(Elsewhere), Err(Elsewhere)),
+            (NEW, DatabaseState::Empty, Err(NoFiles), Err(EmptyDatabase)),
+            (NEW, DatabaseState::Active, Err(NoFiles), Ok(Copy)),
+            (NEW, OTHERS, Err(NoFiles), Err(MovedElsewhere)),
+            (NEW, DatabaseState::Inactive(None), Err(NoFiles), Err(MovedElsewhere)),
+            (ACTIVE, DatabaseState::Empty, Ok(Copy), Err(FilesInUse)),
+            (ACTIVE, DatabaseState::Active, Err(DatabaseInUse), Err(FilesInUse)),
+            (ACTIVE, OURS, Ok(Replace), Ok(Done)),
+            (ACTIVE, OTHERS, Err(MovedElsewhere), Err(FilesInUse)),
+            (ACTIVE, DatabaseState::Inactive(None), Err(MovedElsewhere), Err(FilesInUse)),
+            (INACTIVE, DatabaseState::Empty, Err(NoFiles), Err(EmptyDatabase)),
+            (INACTIVE, DatabaseState::Active, Ok(Done), Ok(Copy)),
+            (INACTIVE, OURS, Ok(Finish), Ok(Finish)),
+            (INACTIVE, OTHERS, Err(MovedElsewhere), Err(MovedElsewhere)),
+            (NEVER_LOCAL, DatabaseState::Active, Ok(Done), Ok(Copy)),
+            (NEVER_LOCAL, DatabaseState::Empty, Err(NoFiles), Err(EmptyDatabase)),
+            (NEVER_LOCAL, OTHERS, Err(MovedElsewhere), Err(MovedElsewhere)),
         ] {
             assert_eq!(into_database(files, database), into, "{files:?} into {database:?}");
             assert_eq!(out_of_database(files, database), out, "{files:?} out of {database:?}");
@@ -144,25 +134,29 @@ mod tests {
 
     /// After each step in the module's table, the same command can continue and at most one side is active.
     #[test]
-    fn a_move_that_is_cut_off_anywhere_can_be_finished() {
-        let is_used = |files: Says, database: Holds| {
-            (u8::from(files.has_files && !files.in_postgres), u8::from(database == Holds::All))
+    fn interrupted_move_can_be_finished() {
+        let is_used = |files: DirState, database: DatabaseState| {
+            (u8::from(files.has_files && !files.in_postgres), u8::from(database == DatabaseState::Active))
         };
-        let other = Says { moved: None, ..USED };
+        let other = DirState { moved: None, ..ACTIVE };
         let into = [
-            (other, Holds::Nothing),
-            (USED, Holds::Nothing),
-            (USED, OURS),
-            (NOTED, OURS),
-            (NOTED, Holds::All),
+            (other, DatabaseState::Empty),
+            (ACTIVE, DatabaseState::Empty),
+            (ACTIVE, OURS),
+            (INACTIVE, OURS),
+            (INACTIVE, DatabaseState::Active),
         ];
         for (files, database) in into {
             assert!(into_database(files, database).is_ok(), "{files:?} {database:?}");
             let (files, database) = is_used(files, database);
             assert!(files + database <= 1);
         }
-        let out =
-            [(Says { moved: None, ..NOTED }, Holds::All), (NOTED, Holds::All), (NOTED, OURS), (USED, OURS)];
+        let out = [
+            (DirState { moved: None, ..INACTIVE }, DatabaseState::Active),
+            (INACTIVE, DatabaseState::Active),
+            (INACTIVE, OURS),
+            (ACTIVE, OURS),
+        ];
         for (files, database) in out {
             assert!(out_of_database(files, database).is_ok(), "{files:?} {database:?}");
             let (files, database) = is_used(files, database);

@@ -1,9 +1,9 @@
 //! Tests of the audit log on a complete filer.
 
-use hay_common::audit::{Action as Deed, CLUSTER, Chain, Outcome, Record, Stream};
+use hay_common::audit::{Action as AuditAction, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
 use hay_namespace::audit::query::AuditQuery;
-use hay_namespace::audit::{Attempt, ReadBy};
+use hay_namespace::audit::{Attempt, AuditedRead};
 use hay_namespace::charging::report::Period;
 use hay_namespace::charging::shared::SharedQuery;
 use hay_namespace::command::{Caller, Change};
@@ -18,14 +18,14 @@ use super::*;
 use crate::server::{permissions, uploads};
 
 async fn records(filer: &Filer, chain: Chain) -> Vec<Record> {
-    let wanted = AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
-    let page = filer.core.audit(TOKEN, wanted).await.unwrap();
+    let request = AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
+    let page = filer.core.audit(TOKEN, request).await.unwrap();
     let parts = page.parts.into_iter().filter(|part| part.chain == chain);
     parts.flat_map(|part| part.records).map(|sealed| Record::decode(&sealed.record).unwrap()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_administrator_does_is_told_with_its_request() {
+async fn admin_action_is_audited_with_its_request_id() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -39,16 +39,16 @@ async fn what_an_administrator_does_is_told_with_its_request() {
     let op = v1::command::Op::Administer(v1::Administer { change, ..Default::default() });
     let done = with_request_id(RequestId(0xfe), commit(&filer, vec![command(1, op)])).await;
     assert_eq!(done[0].failure, None);
-    let told = records(&filer, Chain { tenant, stream: Stream::Deeds }).await;
-    assert_eq!(told.len(), 1);
-    assert_eq!((told[0].event.object.as_str(), told[0].event.request), ("acme", Some(0xfe)));
-    assert!(told[0].event.principal.is_some() && told[0].event.outcome == Outcome::Done);
-    filer.core.tell_heads().await.unwrap();
+    let reported = records(&filer, Chain { tenant, stream: Stream::Deeds }).await;
+    assert_eq!(reported.len(), 1);
+    assert_eq!((reported[0].event.object.as_str(), reported[0].event.request), ("acme", Some(0xfe)));
+    assert!(reported[0].event.principal.is_some() && reported[0].event.outcome == Outcome::Done);
+    filer.core.log_chain_heads().await.unwrap();
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tenant_is_told_who_else_reads_its_files_before_they_are_read() {
+async fn cross_tenant_read_is_audited_before_the_reply() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -59,38 +59,42 @@ async fn a_tenant_is_told_who_else_reads_its_files_before_they_are_read() {
         root_id: hay_common::ids::EntryId::from_random(78).to_wire(),
     };
     let change = Some(v1::administer::Change::CreateTenant(create));
-    let there = || Some(v1::Caller { tree: tenant.to_wire(), ..caller().unwrap() });
+    let in_acme = || Some(v1::Caller { tree: tenant.to_wire(), ..caller().unwrap() });
     let file = v1::command::Op::PutFile(put("d/file", with_copy(1, 100)));
     for command in [
         command(1, v1::command::Op::Administer(v1::Administer { change, ..Default::default() })),
-        v1::Command { caller: there(), ..command(2, file.clone()) },
+        v1::Command { caller: in_acme(), ..command(2, file.clone()) },
         command(3, file),
     ] {
         assert_eq!(commit(&filer, vec![command]).await[0].failure, None);
     }
     let read = async |caller, path: &'static str, chunks| {
         let item = v1::ResolveItem { caller, path: Bytes::from(path), chunks, ..Default::default() };
-        let asked = Request::new(v1::ResolveBatchRequest { items: vec![item] });
-        assert_eq!(filer.resolve_batch(asked).await.unwrap().into_inner().items[0].failure, None);
+        let pending = Request::new(v1::ResolveBatchRequest { items: vec![item] });
+        assert_eq!(filer.resolve_batch(pending).await.unwrap().into_inner().items[0].failure, None);
         records(&filer, Chain { tenant, stream: Stream::Guests }).await
     };
     // Not recorded: reads in the caller's own tree, directories, metadata-only lookups, and a repeated read
     // of the same file.
     assert!(read(caller(), "d/file", 8).await.is_empty());
-    assert!(read(there(), "d/", 8).await.is_empty());
-    assert!(read(there(), "d/file", 0).await.is_empty());
-    let told = read(there(), "d/file", 8).await;
-    let event = &told[0].event;
-    assert_eq!((event.action, event.object.as_str()), (Deed::Read, "d/file"));
+    assert!(read(in_acme(), "d/", 8).await.is_empty());
+    assert!(read(in_acme(), "d/file", 0).await.is_empty());
+    let reported = read(in_acme(), "d/file", 8).await;
+    let event = &reported[0].event;
+    assert_eq!((event.action, event.object.as_str()), (AuditAction::Read, "d/file"));
     assert!(event.principal.is_some() && event.other.is_some() && event.entry.is_some());
-    assert_eq!(read(there(), "d/file", 8).await, told);
+    assert_eq!(read(in_acme(), "d/file", 8).await, reported);
     filer.shutdown().await.unwrap();
-    let late = ReadBy { by: TOKEN, request: None, path: "late".into(), entry: EntryId::from_random(1) };
-    assert!(filer.core.tell_read(tenant, late).await.is_err(), "nobody waits for what nobody tells any more");
+    let late =
+        AuditedRead { token: TOKEN, request: None, path: "late".into(), entry: EntryId::from_random(1) };
+    assert!(
+        filer.core.record_read(tenant, late).await.is_err(),
+        "a read must fail after shutdown instead of hanging"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_looks_for_files_in_a_tree_that_is_closed_to_him_is_in_the_log() {
+async fn denied_lookup_in_another_tree_is_audited() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -106,35 +110,38 @@ async fn who_looks_for_files_in_a_tree_that_is_closed_to_him_is_in_the_log() {
         let caller = Some(v1::Caller { token_hash: Bytes::copy_from_slice(&by.0), ..Default::default() });
         let (path, tenant) = (Bytes::from("secret"), named.to_owned());
         let item = v1::ResolveItem { caller, path, tenant, ..Default::default() };
-        let asked = Request::new(v1::ResolveBatchRequest { items: vec![item] });
-        let found = filer.resolve_batch(asked).await.unwrap().into_inner();
-        assert_eq!(code(&found.items[0].failure), Some("not_found"), "he is told what everybody is");
+        let pending = Request::new(v1::ResolveBatchRequest { items: vec![item] });
+        let found = filer.resolve_batch(pending).await.unwrap().into_inner();
+        assert_eq!(code(&found.items[0].failure), Some("not_found"), "a denial looks like a missing file");
     }
     let path = "secret".to_owned();
     let open = permissions::Asked::Open { tenant: "nobody".to_owned(), path, attempt: Attempt::READ };
     let gone = Caller { token: TOKEN, tree: Some(TenantId::from_random(80)) };
-    for (caller, asked) in [(Caller::from(&TOKEN), open), (gone, permissions::Asked::Follow("a".to_owned()))]
+    for (caller, pending) in
+        [(Caller::from(&TOKEN), open), (gone, permissions::Asked::Follow("a".to_owned()))]
     {
-        assert_eq!(filer.core.permissions(caller, asked).await.unwrap_err().code, ErrorCode::NotFound);
+        assert_eq!(filer.core.permissions(caller, pending).await.unwrap_err().code, ErrorCode::NotFound);
     }
-    let told = eventually("it is written down", async || {
-        filer.core.note_denials().await.unwrap();
-        let told = records(&filer, Chain { tenant, stream: Stream::Denials }).await;
-        (!told.is_empty()).then_some(told)
+    let reported = eventually("the denial is recorded", async || {
+        filer.core.flush_denials().await.unwrap();
+        let reported = records(&filer, Chain { tenant, stream: Stream::Denials }).await;
+        (!reported.is_empty()).then_some(reported)
     })
     .await;
-    let told: Vec<_> = told.iter().map(|record| (&*record.event.object, record.event.outcome)).collect();
-    assert_eq!(told, [("tenant:default/secret", Outcome::Forbidden)]);
+    let reported: Vec<_> =
+        reported.iter().map(|record| (&*record.event.object, record.event.outcome)).collect();
+    assert_eq!(reported, [("tenant:default/secret", Outcome::Forbidden)]);
     // The administrator's tenant sees only the attempt on its own tree.
     let own = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
-    let told = records(&filer, Chain { tenant: own, stream: Stream::Denials }).await;
-    let told: Vec<_> = told.iter().map(|record| (&*record.event.object, record.event.other)).collect();
-    assert_eq!(told, [("secret", Some(tenant))]);
+    let reported = records(&filer, Chain { tenant: own, stream: Stream::Denials }).await;
+    let reported: Vec<_> =
+        reported.iter().map(|record| (&*record.event.object, record.event.other)).collect();
+    assert_eq!(reported, [("secret", Some(tenant))]);
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_question_that_is_refused_is_counted_once() {
+async fn each_denied_query_is_counted_once() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (core, token) = (&filer.core, crate::TokenHash([9; 32]));
@@ -157,11 +164,11 @@ async fn every_question_that_is_refused_is_counted_once() {
         assert_eq!(refused.as_ref().map(|failure| failure.code), Some(ErrorCode::Unauthenticated));
     }
     let counted = eventually("all are counted", async || {
-        core.note_denials().await.unwrap();
-        let told = records(&filer, Chain { tenant: CLUSTER, stream: Stream::Denials }).await;
-        let counted = [Deed::Administer, Deed::Read, Deed::Write].map(|action| -> u64 {
-            let of_it = told.iter().filter(|record| record.event.action == action);
-            of_it.map(|record| record.event.count).sum()
+        core.flush_denials().await.unwrap();
+        let reported = records(&filer, Chain { tenant: CLUSTER, stream: Stream::Denials }).await;
+        let counted = [AuditAction::Administer, AuditAction::Read, AuditAction::Write].map(|action| -> u64 {
+            let matching = reported.iter().filter(|record| record.event.action == action);
+            matching.map(|record| record.event.count).sum()
         });
         (counted.iter().sum::<u64>() >= refused.len() as u64).then_some(counted)
     })
@@ -171,7 +178,7 @@ async fn every_question_that_is_refused_is_counted_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_wrong_tokens_is_a_few_records_and_as_many_commands() {
+async fn flood_of_bad_tokens_causes_few_records_and_commands() {
     const FLOOD: u64 = 5_000;
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
@@ -185,14 +192,14 @@ async fn a_flood_of_wrong_tokens_is_a_few_records_and_as_many_commands() {
         assert_eq!(to_failure(&refused).code, ErrorCode::Unauthenticated);
     }
     let chain = Chain { tenant: CLUSTER, stream: Stream::Denials };
-    let told = eventually("all are counted", async || {
-        filer.core.note_denials().await.unwrap();
-        let told = records(&filer, chain).await;
-        (told.iter().map(|record| record.event.count).sum::<u64>() == FLOOD).then_some(told)
+    let reported = eventually("all are counted", async || {
+        filer.core.flush_denials().await.unwrap();
+        let reported = records(&filer, chain).await;
+        (reported.iter().map(|record| record.event.count).sum::<u64>() == FLOOD).then_some(reported)
     })
     .await;
     // The count includes log time ticks.
     let commands = applied() - before;
-    assert!(told.len() < 50 && commands < 500, "{} records, {commands} commands", told.len());
+    assert!(reported.len() < 50 && commands < 500, "{} records, {commands} commands", reported.len());
     filer.shutdown().await.unwrap();
 }

@@ -10,7 +10,8 @@ use hay_namespace::apply::Refusal;
 use hay_namespace::rows::{MemoryRows, Order, Rows, Walk};
 use hay_proto::rpc::to_failure;
 
-use super::super::backup::{Rows as BackupRows, Source, hand_out, remove_unread};
+use super::super::backup_export::{BackupExport, ExportState, open_for_download};
+use super::super::jobs::backup_exporter::BackupExporter;
 use super::collecting::{Servers, collect, until};
 use super::*;
 use crate::store::{Effort, Exported, Restore, RestoreError, export_rows, restore};
@@ -24,10 +25,10 @@ async fn act(filer: &Filer, sequence: u64, op: v1::command::Op) {
 
 /// Writes numbered files in a loop. Each step also overwrites `last` with the same content and deletes the
 /// oldest file.
-async fn write(filer: Arc<Filer>, step: Arc<AtomicU64>, over: Arc<AtomicBool>) {
+async fn write(filer: Arc<Filer>, step: Arc<AtomicU64>, is_done: Arc<AtomicBool>) {
     use v1::command::Op;
     for n in 1.. {
-        if over.load(Ordering::Relaxed) {
+        if is_done.load(Ordering::Relaxed) {
             return;
         }
         act(&filer, 3 * n, Op::PutFile(put(&format!("f{n}"), with_copy(n, u128::from(n))))).await;
@@ -40,8 +41,8 @@ async fn write(filer: Arc<Filer>, step: Arc<AtomicU64>, over: Arc<AtomicBool>) {
     }
 }
 
-async fn reaches(step: &AtomicU64, wanted: u64) {
-    while step.load(Ordering::Relaxed) < wanted {
+async fn wait_for_step(step: &AtomicU64, restore_request: u64) {
+    while step.load(Ordering::Relaxed) < restore_request {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -63,52 +64,59 @@ async fn fetch(filer: &Filer, id: BackupId, to: &Path) {
 }
 
 async fn all_rows(filer: &Filer) -> MemoryRows {
-    let look = |rows: &dyn Rows| -> Result<MemoryRows, Refusal> {
+    let query = |rows: &dyn Rows| -> Result<MemoryRows, Refusal> {
         let mut all = MemoryRows::new();
         rows.walk(&(vec![0]..vec![0xff]), Order::Forward, &mut |key, value| {
             all.insert(key.to_vec(), value.to_vec());
-            Ok(Walk::On)
+            Ok(Walk::Continue)
         })?;
         Ok(all)
     };
-    filer.core.reader.query(Effort::Large, look).await.unwrap()
+    filer.core.reader.query(Effort::Large, query).await.unwrap()
 }
 
-fn wanted(rows: PathBuf, backup: BackupId, dir: PathBuf, mode: PathIndexMode) -> Restore {
+fn restore_request(rows: PathBuf, backup: BackupId, dir: PathBuf, mode: PathIndexMode) -> Restore {
     Restore { rows, backup, dir, mode, cluster: ClusterId::from_random(5), incarnation: 7 }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup_is_kept() {
+async fn restore_is_consistent_and_backup_pins_its_contents() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     let servers = Arc::new(Servers::default());
     collect(&filer, &servers);
-    let (step, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-    let writer = tokio::spawn(write(filer.clone(), step.clone(), over.clone()));
-    reaches(&step, 30).await;
+    let (step, is_done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let writer = tokio::spawn(write(filer.clone(), step.clone(), is_done.clone()));
+    wait_for_step(&step, 30).await;
     let id = BackupId::from_random(77);
     let hour = Duration::from_secs(3600);
     filer.begin_backup(None, id, hour).await.unwrap();
     filer.begin_backup(None, id, hour).await.unwrap();
     let rows = dir.path().join("rows");
     fetch(&filer, id, &rows).await;
-    assert_eq!(filer.read_backup_piece(id, 0).await.unwrap_err().code, ErrorCode::NotFound, "it was read");
-    reaches(&step, step.load(Ordering::Relaxed) + 60).await;
-    over.store(true, Ordering::Relaxed);
+    assert_eq!(
+        filer.read_backup_piece(id, 0).await.unwrap_err().code,
+        ErrorCode::NotFound,
+        "the export file is deleted after its download"
+    );
+    wait_for_step(&step, step.load(Ordering::Relaxed) + 60).await;
+    is_done.store(true, Ordering::Relaxed);
     writer.await.unwrap();
     // Copies deleted since the backup are marked but pinned.
-    until(&filer, "garbage that stays", |garbage| garbage.condemned >= 60).await;
+    until(&filer, "pinned copies are marked", |garbage| garbage.condemned >= 60).await;
     let request = v1::ChangesRequest { caller: caller(), ..Default::default() };
     let next = filer.changes(Request::new(request)).await.unwrap().into_inner().next;
 
     for mode in PathIndexMode::ALL {
-        let again = dir.path().join(mode.as_str());
-        let wanted = wanted(rows.clone(), id, again.join("filer"), mode);
-        restore(&wanted, &RealDisk::shared(), &mut |_| ()).unwrap();
-        assert!(matches!(restore(&wanted, &RealDisk::shared(), &mut |_| ()), Err(RestoreError::NotNew(_))));
-        let restored = start(FilerConfig { path_index_mode: mode, ..config(&again) }).await;
+        let restore_dir = dir.path().join(mode.as_str());
+        let restore_request = restore_request(rows.clone(), id, restore_dir.join("filer"), mode);
+        restore(&restore_request, &RealDisk::shared(), &mut |_| ()).unwrap();
+        assert!(matches!(
+            restore(&restore_request, &RealDisk::shared(), &mut |_| ()),
+            Err(RestoreError::AlreadyExists(_))
+        ));
+        let restored = start(FilerConfig { path_index_mode: mode, ..config(&restore_dir) }).await;
         model::audit(&all_rows(&restored).await);
         let page = v1::ListRequest { caller: caller(), limit: 100, ..Default::default() };
         let entries = restored.list(Request::new(page)).await.unwrap().into_inner().entries;
@@ -121,11 +129,11 @@ async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup
         }
         let (oldest, newest) = (*files.first().unwrap(), *files.last().unwrap());
         assert_eq!(files.len() as u64, newest - oldest + 1, "{mode}: {files:?}");
-        let is_one_moment = match files.len() as u64 {
+        let is_consistent = match files.len() as u64 {
             FILES => last == newest,
             count => count == FILES + 1 && (last == newest || last == newest - 1),
         };
-        assert!(is_one_moment, "{mode}: {files:?}, and the last is {last}");
+        assert!(is_consistent, "{mode}: {files:?}, and the last is {last}");
         for number in files {
             let found = resolve(&restored, &format!("f{number}")).await;
             let copy: hay_common::model::Copy = found.chunks[0].copy.clone().unwrap().try_into().unwrap();
@@ -140,7 +148,7 @@ async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup
         let request = v1::ChangesRequest { caller: caller(), since, ..Default::default() };
         let refused = restored.changes(Request::new(request)).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
-        let kept = restored.kept_backups().await.unwrap().0;
+        let kept = restored.retained_backups().await.unwrap().0;
         assert!(kept[0].is_source && kept[0].row.expires_ms.is_none(), "{kept:?}");
         // The restored filer works normally.
         open_session(&restored).await;
@@ -148,18 +156,19 @@ async fn a_restored_filer_has_one_moment_and_all_contents_of_it_while_the_backup
         act(&restored, 1, v1::command::Op::PutFile(new)).await;
         restored.shutdown().await.unwrap();
         drop(restored);
-        let restored = start(FilerConfig { path_index_mode: mode, ..config(&again) }).await;
+        let restored = start(FilerConfig { path_index_mode: mode, ..config(&restore_dir) }).await;
         assert_eq!(resolve(&restored, "new").await.failure, None);
         restored.shutdown().await.unwrap();
     }
 
     filer.release_backup(None, id).await.unwrap();
-    until(&filer, "the rest goes", |garbage| garbage.condemned == 0 && garbage.gone >= 80).await;
+    until(&filer, "unpinned copies are deleted", |garbage| garbage.condemned == 0 && garbage.gone >= 80)
+        .await;
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_of_a_backup_that_nobody_comes_for_are_removed_and_those_of_an_earlier_run_at_the_start() {
+async fn unread_and_leftover_export_files_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let file = config.dir.join("backup.rows");
@@ -175,10 +184,12 @@ async fn rows_of_a_backup_that_nobody_comes_for_are_removed_and_those_of_an_earl
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(file.exists());
-    remove_unread(&filer.core, &config.dir, id, Duration::from_millis(1)).await;
+    let mut exporter = BackupExporter::new(filer.core.clone(), config.dir.clone());
+    assert!(exporter.discard_if_unread(), "the file was read since the export");
+    assert!(!exporter.discard_if_unread());
     assert!(!file.exists());
     let gone = filer.read_backup_piece(id, 0).await.unwrap_err();
-    assert!(gone.code == ErrorCode::NotFound && gone.message.contains("Begin a new one"), "{gone}");
+    assert!(gone.code == ErrorCode::NotFound && gone.message.contains("start a new backup"), "{gone}");
     // The backup can be started again with the same id.
     filer.begin_backup(None, id, hour).await.unwrap();
     fetch(&filer, id, &dir.path().join("rows")).await;
@@ -187,23 +198,24 @@ async fn rows_of_a_backup_that_nobody_comes_for_are_removed_and_those_of_an_earl
 
 /// Two clients read the same backup to its end, and the next backup replaces it in between.
 #[tokio::test]
-async fn whoever_reads_a_backup_never_gets_or_removes_the_next_one() {
+async fn download_never_touches_the_next_backup() {
     let dir = tempfile::tempdir().unwrap();
     let (path, old, new) =
         (dir.path().join("backup.rows"), BackupId::from_random(1), BackupId::from_random(2));
-    let known = parking_lot::Mutex::new(None);
+    let current = parking_lot::Mutex::new(None);
     let written = |id, rows: &str| {
         drop(std::fs::remove_file(&path));
         std::fs::write(&path, rows).unwrap();
-        let there = BackupRows::There(Exported { bytes: rows.len() as u64, digest: [0; 32] });
-        *known.lock() = Some(Source { id, rows: there, reads: 0 });
+        let there = ExportState::Ready(Exported { bytes: rows.len() as u64, digest: [0; 32] });
+        *current.lock() = Some(BackupExport { id, state: there, reads: 0 });
     };
-    let read = |id, offset| hand_out(&known, dir.path(), id, offset).map_err(|failure| failure.code);
+    let read =
+        |id, offset| open_for_download(&current, dir.path(), id, offset).map_err(|failure| failure.code);
     written(old, "old");
     let mut opened = read(old, 0).unwrap().unwrap();
     assert!(read(old, 3).unwrap().is_none());
     assert!(!path.exists());
-    assert!(read(old, 3).unwrap().is_none(), "the other one is through, too");
+    assert!(read(old, 3).unwrap().is_none(), "the second client also finishes");
     written(new, "next");
     let mut rows = String::new();
     std::io::Read::read_to_string(&mut opened, &mut rows).unwrap();
@@ -215,24 +227,25 @@ async fn whoever_reads_a_backup_never_gets_or_removes_the_next_one() {
 }
 
 #[test]
-fn a_backup_ends_where_there_is_no_room_for_more_of_it() {
+fn export_stops_when_the_disk_is_full() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("rows");
     let rows: MemoryRows = (0..8).map(|n| (vec![n], vec![n; MIB])).collect();
     let written = || std::fs::metadata(&path).unwrap().len();
-    let room = || if written() < 3 * MIB as u64 { Ok(()) } else { Err(std::io::Error::other("full")) };
-    let failed = export_rows(&rows, &path, &room).unwrap_err();
+    let check_space = || if written() < 3 * MIB as u64 { Ok(()) } else { Err(std::io::Error::other("full")) };
+    let failed = export_rows(&rows, &path, &check_space).unwrap_err();
     assert!(failed.to_string().contains("full") && written() < 4 * MIB as u64, "{failed}");
 }
 
 #[test]
-fn what_is_no_backup_is_refused() {
+fn restore_rejects_an_invalid_file() {
     let dir = tempfile::tempdir().unwrap();
     let (rows, id) = (dir.path().join("rows"), BackupId::from_random(1));
     for (name, bytes) in [("a", &b"nonsense"[..]), ("b", b"hayRows1"), ("c", b"hayRows1\0\0\0\0\0\0\0\0")] {
         std::fs::write(&rows, bytes).unwrap();
-        let wanted = wanted(rows.clone(), id, dir.path().join(name), PathIndexMode::RocksDb);
-        assert!(restore(&wanted, &RealDisk::shared(), &mut |_| ()).is_err(), "{name}");
-        assert!(!wanted.dir.exists(), "{name}: a part of it would start as a new filer");
+        let restore_request =
+            restore_request(rows.clone(), id, dir.path().join(name), PathIndexMode::RocksDb);
+        assert!(restore(&restore_request, &RealDisk::shared(), &mut |_| ()).is_err(), "{name}");
+        assert!(!restore_request.dir.exists(), "{name}: a partial directory would start as a new filer");
     }
 }

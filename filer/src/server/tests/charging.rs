@@ -4,8 +4,8 @@ use hay_common::charging::Charging;
 use hay_common::clock::ManualClock;
 use hay_common::ids::ContentHash;
 use hay_common::model::Durability;
-use hay_namespace::charging::reckon::page;
-use hay_namespace::charging::{Metering, Next, Reckoned, state};
+use hay_namespace::charging::apportion::page;
+use hay_namespace::charging::{ChargeBatch, Metering, Next, state};
 use hay_namespace::command::{Op, Reply};
 use hay_namespace::limits::LOG_TIME_JUMP_MAX;
 use hay_namespace::model::START_MS;
@@ -20,7 +20,7 @@ use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-async fn ask(filer: &Filer, ask: Ask) -> Result<v1::UsageReply, ErrorCode> {
+async fn query_usage(filer: &Filer, ask: Ask) -> Result<v1::UsageReply, ErrorCode> {
     let request = v1::UsageRequest { caller: caller(), ask: Some(ask) };
     let reply = filer.usage(Request::new(request)).await;
     reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
@@ -28,77 +28,77 @@ async fn ask(filer: &Filer, ask: Ask) -> Result<v1::UsageReply, ErrorCode> {
 
 async fn set(filer: &Filer, sequence: u64, mode: &str) -> Option<String> {
     let change = v1::administer::Change::SetCharging(v1::SetCharging { mode: mode.into() });
-    let wanted = v1::Administer { change: Some(change), ..Default::default() };
-    let outcomes = commit(filer, vec![command(sequence, v1::command::Op::Administer(wanted))]).await;
+    let administer = v1::Administer { change: Some(change), ..Default::default() };
+    let outcomes = commit(filer, vec![command(sequence, v1::command::Op::Administer(administer))]).await;
     code(&outcomes[0].failure).map(str::to_owned)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn days_are_accounted_for_while_the_clock_runs() {
+async fn daily_usage_is_metered_and_expired() {
     let dir = tempfile::tempdir().unwrap();
     let clock = ManualClock::at(START_MS);
     let kept = Duration::from_millis(DAY_MS);
     let config = FilerConfig { usage_kept: kept, durability: Durability::Async, ..config(dir.path()) };
-    let filer = start_by(clock.clone(), config).await;
+    let filer = start_with_clock(clock.clone(), config).await;
     open_session(&filer).await;
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
     assert_eq!(set(&filer, 2, "half").await.as_deref(), Some("invalid_argument"));
     assert_eq!(set(&filer, 2, "split").await, None);
-    let mut ran = None;
+    let mut metered = None;
     let step = LOG_TIME_JUMP_MAX.as_millis() as u64;
     for n in 0..4 * DAY_MS / step {
         clock.advance(LOG_TIME_JUMP_MAX);
         let ticked = filer.core.propose(Op::Tick).await.unwrap();
         assert!(matches!(ticked, Reply::Ticked { .. }));
         if n % 60 == 0 {
-            filer.core.keep_accounts(&mut ran).await.unwrap();
+            filer.core.update_accounts(&mut metered, &hay_jobs::Progress::new("test")).await.unwrap();
         }
     }
-    let state = ask(&filer, Ask::Charging(v1::Empty {})).await.unwrap();
+    let state = query_usage(&filer, Ask::Charging(v1::Empty {})).await.unwrap();
     assert_eq!(state.charging, Charging::Split.name());
     assert_eq!(state.state.unwrap().in_force, Charging::Split.name());
 
-    let wanted = |from_ms| v1::UsagePeriod { tenant: Bytes::new(), from_ms, to_ms: START_MS + 4 * DAY_MS };
-    let report = ask(&filer, Ask::Report(wanted(START_MS))).await.unwrap().report.unwrap();
+    let period = |from_ms| v1::UsagePeriod { tenant: Bytes::new(), from_ms, to_ms: START_MS + 4 * DAY_MS };
+    let report = query_usage(&filer, Ask::Report(period(START_MS))).await.unwrap().report.unwrap();
     assert_eq!(report.name, "default");
     // Days that ended more than a day ago have expired.
     let first = START_MS - START_MS % DAY_MS;
     let days: Vec<u64> = report.days.iter().map(|day| (day.begin_ms - first) / DAY_MS).collect();
     assert!(matches!(days[..], [2, 3, 4] | [3, 4]), "{days:?}");
-    let whole = u128::from(DAY_MS) * 101;
+    let full_day = u128::from(DAY_MS) * 101;
     for day in &report.days[..days.len() - 1] {
         let used = [&day.stored, &day.charged].map(|sum| u128::from_be_bytes(sum[..].try_into().unwrap()));
-        assert_eq!((used, day.bytes, day.files), ([whole; 2], 101, 1));
+        assert_eq!((used, day.bytes, day.files), ([full_day; 2], 101, 1));
     }
-    let long_ago = v1::UsagePeriod { from_ms: 0, ..wanted(0) };
-    assert_eq!(ask(&filer, Ask::Report(long_ago)).await, Err(ErrorCode::InvalidArgument));
+    let long_ago = v1::UsagePeriod { from_ms: 0, ..period(0) };
+    assert_eq!(query_usage(&filer, Ask::Report(long_ago)).await, Err(ErrorCode::InvalidArgument));
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reckoning_that_was_left_half_told_is_begun_anew() {
+async fn partly_saved_charging_run_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    let filer = start_by(ManualClock::at(START_MS), config(dir.path())).await;
+    let filer = start_with_clock(ManualClock::at(START_MS), config(dir.path())).await;
     open_session(&filer).await;
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
     assert_eq!(set(&filer, 2, "split").await, None);
     // Simulate a filer that stopped after saving the results for only some tenants.
-    let look = |rows: &dyn Rows| {
-        let found = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.found;
-        Ok((state(rows)?.at, found))
+    let query = |rows: &dyn Rows| {
+        let found = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.charges;
+        Ok((state(rows)?.cursor, found))
     };
-    let (at, found) = filer.core.reader.query(Effort::Small, look).await.unwrap();
+    let (at, found) = filer.core.reader.query(Effort::Small, query).await.unwrap();
     let [(tenant, 101)] = found[..] else { panic!("{found:?}") };
-    let told = Reckoned { by: Charging::Split, at, found, next: Next::Same };
-    let told = filer.core.propose(Op::Meter(Metering::Reckon(told))).await.unwrap();
-    assert_eq!(told, Reply::Swept { done: 1, more: true });
+    let reported = ChargeBatch { mode: Charging::Split, cursor: at, charges: found, next: Next::Same };
+    let reported = filer.core.propose(Op::Meter(Metering::Apportion(reported))).await.unwrap();
+    assert_eq!(reported, Reply::Progress { done: 1, more: true });
 
-    let mut ran = None;
+    let mut metered = None;
     for _ in 0..2 {
-        filer.core.keep_accounts(&mut ran).await.unwrap();
+        filer.core.update_accounts(&mut metered, &hay_jobs::Progress::new("test")).await.unwrap();
     }
     let paid = move |rows: &dyn Rows| {
-        Ok(read::<UsageRow>(rows, &keys::usage(tenant))?.and_then(|row| row.meter?.paid))
+        Ok(read::<UsageRow>(rows, &keys::usage(tenant))?.and_then(|row| row.meter?.chargeable_bytes))
     };
     assert_eq!(filer.core.reader.query(Effort::Small, paid).await.unwrap(), Some(101));
     filer.shutdown().await.unwrap();

@@ -19,7 +19,7 @@ pub(super) struct Servers {
     /// A needle whose deletion fails.
     stuck: Mutex<Option<Cookie>>,
     /// If set, needles are deleted but the call never returns.
-    is_mute: bool,
+    hangs: bool,
 }
 
 impl RemoveNeedles for Servers {
@@ -38,7 +38,7 @@ impl RemoveNeedles for Servers {
                 Ok(())
             };
             let removed = names.iter().map(delete).collect();
-            if self.is_mute {
+            if self.hangs {
                 std::future::pending::<()>().await;
             }
             Ok(removed)
@@ -89,17 +89,17 @@ async fn with_garbage(dir: &Path) -> Arc<Filer> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_needles_of_removed_files_go_and_what_hinders_it_is_said() {
+async fn gc_deletes_needles_and_reports_blocked_copies() {
     let dir = tempfile::tempdir().unwrap();
     let filer = with_garbage(dir.path()).await;
     assert_eq!(status(&filer).await.garbage.unwrap().grace_ms, None, "nothing is collected yet");
     let servers = Arc::new(Servers::default());
-    *servers.problem.lock() = Some("a server is away");
+    *servers.problem.lock() = Some("a server is down");
     collect(&filer, &servers);
-    let stuck = until(&filer, "a hindrance", |garbage| !garbage.problem.is_empty()).await;
+    let stuck = until(&filer, "collection is blocked", |garbage| !garbage.problem.is_empty()).await;
     let garbage = stuck.garbage.unwrap();
     assert_eq!((garbage.condemned, garbage.condemned_bytes, garbage.hindered), (3, 150, 3));
-    assert_eq!((garbage.problem.as_str(), garbage.grace_ms), ("a server is away", Some(0)));
+    assert_eq!((garbage.problem.as_str(), garbage.grace_ms), ("a server is down", Some(0)));
     assert_eq!((stuck.delete_queue, stuck.copies), (0, 4));
 
     *servers.stuck.lock() = Some(Cookie(102));
@@ -115,18 +115,18 @@ async fn the_needles_of_removed_files_go_and_what_hinders_it_is_said() {
 
 /// A filer that stops between deleting needles and removing their rows repeats the deletion after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_cut_off_is_finished_by_the_next_start() {
+async fn interrupted_gc_finishes_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let filer = with_garbage(dir.path()).await;
-    let mute = Arc::new(Servers { is_mute: true, ..Servers::default() });
-    collect(&filer, &mute);
+    let hanging = Arc::new(Servers { hangs: true, ..Servers::default() });
+    collect(&filer, &hanging);
     for _ in 0..2_000 {
-        if mute.deleted().len() == 3 {
+        if hanging.deleted().len() == 3 {
             break;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
-    assert_eq!(mute.deleted(), [101, 102, 103]);
+    assert_eq!(hanging.deleted(), [101, 102, 103]);
     filer.shutdown().await.unwrap();
     drop(filer);
 

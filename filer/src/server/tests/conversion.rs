@@ -19,9 +19,12 @@ async fn listed(filer: &Filer) -> Vec<v1::Entry> {
     filer.list(Request::new(page)).await.unwrap().into_inner().entries
 }
 
-pub(super) async fn shared(config: FilerConfig, database: &Address) -> Arc<Filer> {
-    let deps =
-        FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random: SeededRandom::shared(7) };
+pub(super) async fn start_on_postgres(config: FilerConfig, database: &Address) -> Arc<Filer> {
+    let deps = FilerDeps {
+        disk: RealDisk::start_on_postgres(),
+        clock: SystemClock::start_on_postgres(),
+        random: SeededRandom::start_on_postgres(7),
+    };
     let filer = Filer::on_postgres(config, deps, database.clone()).await.unwrap();
     while filer.ready().is_err() {
         tokio::time::sleep(Duration::from_millis(25)).await;
@@ -30,43 +33,49 @@ pub(super) async fn shared(config: FilerConfig, database: &Address) -> Arc<Filer
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metadata_goes_into_postgresql_and_comes_back_as_it_was() {
+async fn metadata_round_trips_through_postgres() {
     let dir = tempfile::tempdir().unwrap();
-    let database = Address::parse(&Server::shared().database(), None).unwrap();
-    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::shared());
+    let database = Address::parse(&Server::start_on_postgres().database(), None).unwrap();
+    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::start_on_postgres());
     let progress: Progress = Arc::new(|_| ());
-    let there = || into_postgres(&config, disk.clone(), &database, progress.clone());
-    assert!(matches!(there().await, Err(ConversionError::Nothing(_))));
+    let import = || into_postgres(&config, disk.clone(), &database, progress.clone());
+    assert!(matches!(import().await, Err(ConversionError::NoMetadata(_))));
     let filer = start(config.clone()).await;
     open_session(&filer).await;
     put_some(&filer, 1..300).await;
     let before = listed(&filer).await;
-    let refused = there().await.unwrap_err();
-    assert!(matches!(refused, ConversionError::Store(OpenStoreError::InUse(_))), "it runs: {refused:?}");
+    let refused = import().await.unwrap_err();
+    assert!(
+        matches!(refused, ConversionError::Store(OpenStoreError::InUse(_))),
+        "the filer is running: {refused:?}"
+    );
     filer.shutdown().await.unwrap();
     drop(filer);
 
-    let brought = there().await.unwrap().unwrap();
-    assert!(brought.rows > 900, "{brought:?}");
-    assert_eq!(there().await.unwrap(), None, "it is there already");
-    let deps =
-        FilerDeps { disk: disk.clone(), clock: SystemClock::shared(), random: SeededRandom::shared(1) };
+    let imported = import().await.unwrap().unwrap();
+    assert!(imported.rows > 900, "{imported:?}");
+    assert_eq!(import().await.unwrap(), None, "the import is already complete");
+    let deps = FilerDeps {
+        disk: disk.clone(),
+        clock: SystemClock::start_on_postgres(),
+        random: SeededRandom::start_on_postgres(1),
+    };
     let refused = Filer::start(config.clone(), deps).await.err().unwrap();
     assert!(matches!(refused, StartError::Store(OpenStoreError::InPostgres(_))), "{refused}");
 
-    let filer = shared(config.clone(), &database).await;
+    let filer = start_on_postgres(config.clone(), &database).await;
     assert_eq!(listed(&filer).await, before);
     // Commands from before the move are still deduplicated, and new ones are applied.
     put_some(&filer, 295..400).await;
     let changed = listed(&filer).await;
     assert_eq!(changed.len(), before.len() + 100);
-    let back = || from_postgres(&config, disk.clone(), &database, progress.clone());
-    assert!(matches!(back().await, Err(ConversionError::Postgres(OpenError::InUse(_)))));
+    let export = || from_postgres(&config, disk.clone(), &database, progress.clone());
+    assert!(matches!(export().await, Err(ConversionError::Postgres(OpenError::InUse(_)))));
     filer.shutdown().await.unwrap();
     drop(filer);
 
-    back().await.unwrap().unwrap();
-    assert_eq!(back().await.unwrap(), None, "it is here already");
+    export().await.unwrap().unwrap();
+    assert_eq!(export().await.unwrap(), None, "the export is already complete");
     let filer = start(config.clone()).await;
     assert_eq!(listed(&filer).await, changed);
     put_some(&filer, 399..405).await;
@@ -74,33 +83,37 @@ async fn metadata_goes_into_postgresql_and_comes_back_as_it_was() {
     filer.shutdown().await.unwrap();
     let elsewhere = FilerConfig { dir: dir.path().join("other"), ..config.clone() };
     let left = from_postgres(&elsewhere, disk.clone(), &database, progress.clone()).await;
-    assert!(matches!(left, Err(ConversionError::Postgres(OpenError::Left))));
+    assert!(matches!(left, Err(ConversionError::Postgres(OpenError::Inactive))));
 }
 
 fn new_deps() -> FilerDeps {
-    FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random: SeededRandom::shared(3) }
+    FilerDeps {
+        disk: RealDisk::start_on_postgres(),
+        clock: SystemClock::start_on_postgres(),
+        random: SeededRandom::start_on_postgres(3),
+    }
 }
 
 /// Interrupts a move after each of its final steps. At most one side can start, and the same command finishes
 /// the move.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_that_is_cut_off_has_no_two_sides_in_use_and_goes_on() {
+async fn interrupted_move_resumes_with_at_most_one_active_side() {
     let dir = tempfile::tempdir().unwrap();
-    let server = Server::shared();
+    let server = Server::start_on_postgres();
     let url = server.database();
     let name = url.rsplit('=').next().unwrap();
     let database = Address::parse(&url, None).unwrap();
-    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::shared());
+    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::start_on_postgres());
     let progress: Progress = Arc::new(|_| ());
-    let there = || into_postgres(&config, disk.clone(), &database, progress.clone());
-    let back = || from_postgres(&config, disk.clone(), &database, progress.clone());
+    let import = || into_postgres(&config, disk.clone(), &database, progress.clone());
+    let export = || from_postgres(&config, disk.clone(), &database, progress.clone());
     let elsewhere = FilerConfig { dir: dir.path().join("new"), ..config.clone() };
-    let is_left = async || {
+    let assert_database_inactive = async || {
         let refused =
             Filer::on_postgres(elsewhere.clone(), new_deps(), database.clone()).await.err().unwrap();
-        assert!(matches!(refused, StartError::Postgres(OpenError::Left)), "{refused}");
+        assert!(matches!(refused, StartError::Postgres(OpenError::Inactive)), "{refused}");
     };
-    let is_noted = async || {
+    let assert_directory_inactive = async || {
         let refused = Filer::start(config.clone(), new_deps()).await.err().unwrap();
         assert!(matches!(refused, StartError::Store(OpenStoreError::InPostgres(_))), "{refused}");
     };
@@ -111,39 +124,39 @@ async fn a_move_that_is_cut_off_has_no_two_sides_in_use_and_goes_on() {
     drop(filer);
 
     // The copy commits, but a directory prevents the `in-postgres` marker from being written.
-    let (note, in_its_way) = (config.dir.join("in-postgres"), config.dir.join("in-postgres.new"));
-    std::fs::create_dir(&in_its_way).unwrap();
-    assert!(there().await.is_err());
-    assert_eq!(server.ask(name, "SELECT count(*) > 50 FROM files"), "t");
-    is_left().await;
-    std::fs::remove_dir(&in_its_way).unwrap();
+    let (marker, obstacle) = (config.dir.join("in-postgres"), config.dir.join("in-postgres.new"));
+    std::fs::create_dir(&obstacle).unwrap();
+    assert!(import().await.is_err());
+    assert_eq!(server.psql(name, "SELECT count(*) > 50 FROM files"), "t");
+    assert_database_inactive().await;
+    std::fs::remove_dir(&obstacle).unwrap();
     // The files are still active, and writes made to them now must not be lost.
     let filer = start(config.clone()).await;
     put_some(&filer, 50..60).await;
     let files = listed(&filer).await;
     filer.shutdown().await.unwrap();
     drop(filer);
-    there().await.unwrap().unwrap();
+    import().await.unwrap().unwrap();
 
     // The marker was written, but the database was not activated.
     let moved = std::fs::read_to_string(config.dir.join("moved")).unwrap();
-    let unheard = format!("UPDATE cluster SET left_at = now(), move_id = '{}'", moved.trim_end());
-    server.ask(name, &unheard);
-    is_left().await;
-    is_noted().await;
-    there().await.unwrap().unwrap();
-    server.ask(name, &unheard);
+    let deactivate = format!("UPDATE cluster SET left_at = now(), move_id = '{}'", moved.trim_end());
+    server.psql(name, &deactivate);
+    assert_database_inactive().await;
+    assert_directory_inactive().await;
+    import().await.unwrap().unwrap();
+    server.psql(name, &deactivate);
     // The move can also be finished in the other direction, because both sides hold the same rows.
-    back().await.unwrap().unwrap();
-    is_left().await;
+    export().await.unwrap().unwrap();
+    assert_database_inactive().await;
 
     // An export that is complete except for removing the marker.
-    there().await.unwrap().unwrap();
-    back().await.unwrap().unwrap();
-    std::fs::write(&note, "").unwrap();
-    is_left().await;
-    is_noted().await;
-    back().await.unwrap().unwrap();
+    import().await.unwrap().unwrap();
+    export().await.unwrap().unwrap();
+    std::fs::write(&marker, "").unwrap();
+    assert_database_inactive().await;
+    assert_directory_inactive().await;
+    export().await.unwrap().unwrap();
     let filer = start(config.clone()).await;
     assert_eq!(listed(&filer).await, files);
     filer.shutdown().await.unwrap();

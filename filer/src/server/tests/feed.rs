@@ -7,11 +7,11 @@ use hay_common::clock::Clock;
 use hay_common::ids::{EntryId, TenantId};
 use hay_namespace::command::{Action, Administer, Caller, Change, ClientCommand, Op, Reply};
 use hay_namespace::feed::query::{self, ChangesPage, ChangesQuery};
-use hay_namespace::model::staff;
-use hay_namespace::people::PeopleChange;
-use hay_namespace::permissions::{Grantee, Permit, PermitChange};
-use hay_namespace::schema::values::{Access, Role, Sort};
-use hay_namespace::spaces::{ChangeSpace, NewSpace, SpaceDeed};
+use hay_namespace::model::principal_suite;
+use hay_namespace::permissions::{Grantee, PermissionChange, SetPermission};
+use hay_namespace::principals::PrincipalChange;
+use hay_namespace::schema::values::{Access, PrincipalKind, Role};
+use hay_namespace::shared_namespaces::{ChangeNamespace, NamespaceOp, NewNamespace};
 use hay_namespace::tenants::NewKey;
 use hay_permissions::Relation;
 use hay_proto::rpc::to_failure;
@@ -20,7 +20,7 @@ use hay_real_postgres::Postgres as Server;
 
 use super::*;
 
-async fn ask(filer: &Filer, since: Option<Since>, wait_ms: u32) -> Result<v1::ChangesReply, ErrorCode> {
+async fn poll(filer: &Filer, since: Option<Since>, wait_ms: u32) -> Result<v1::ChangesReply, ErrorCode> {
     let request = v1::ChangesRequest { caller: caller(), since, limit: 10, wait_ms, ..Default::default() };
     let answer = filer.changes(Request::new(request)).await;
     answer.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
@@ -39,7 +39,7 @@ async fn put_empty(filer: &Filer, sequence: u64, path: &str) {
 /// Polls until there is a change.
 async fn next_page(filer: Arc<Filer>, mut next: Bytes) -> v1::ChangesReply {
     loop {
-        let page = ask(&filer, Some(Since::Cursor(next)), 2_000).await.unwrap();
+        let page = poll(&filer, Some(Since::Cursor(next)), 2_000).await.unwrap();
         if !page.changes.is_empty() {
             return page;
         }
@@ -48,12 +48,12 @@ async fn next_page(filer: Arc<Filer>, mut next: Bytes) -> v1::ChangesReply {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_gets_the_next_change_and_finds_his_place_again_after_a_restart() {
+async fn long_poll_gets_next_change_and_cursor_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     put_empty(&filer, 1, "before").await;
-    let now = ask(&filer, None, 0).await.unwrap();
+    let now = poll(&filer, None, 0).await.unwrap();
     assert!(now.changes.is_empty() && !now.more);
     let waiting = tokio::spawn(next_page(filer.clone(), now.next.clone()));
     put_empty(&filer, 2, "d/first").await;
@@ -64,25 +64,25 @@ async fn who_waits_gets_the_next_change_and_finds_his_place_again_after_a_restar
     drop(filer);
 
     let filer = start(config(dir.path())).await;
-    let rest = ask(&filer, Some(Since::Cursor(page.next)), 0).await.unwrap();
+    let rest = poll(&filer, Some(Since::Cursor(page.next)), 0).await.unwrap();
     assert_eq!(paths(&rest), [&b"second"[..]]);
-    let half = ask(&filer, Some(Since::Cursor(page.changes[0].cursor.clone())), 0).await.unwrap();
+    let half = poll(&filer, Some(Since::Cursor(page.changes[0].cursor.clone())), 0).await.unwrap();
     assert_eq!(paths(&half), [&b"d/first"[..], b"second"]);
-    assert_eq!(paths(&ask(&filer, Some(Since::Oldest(v1::Empty {})), 0).await.unwrap()).len(), 4);
+    assert_eq!(paths(&poll(&filer, Some(Since::Oldest(v1::Empty {})), 0).await.unwrap()).len(), 4);
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_go_when_their_time_is_over() {
+async fn changes_expire_after_the_retention_period() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(FilerConfig { changes_kept: Duration::ZERO, ..config(dir.path()) }).await;
     open_session(&filer).await;
-    let now = ask(&filer, None, 0).await.unwrap();
+    let now = poll(&filer, None, 0).await.unwrap();
     put_empty(&filer, 1, "a").await;
     // Advance the log time past the put.
     filer.core.propose(Op::Tick).await.unwrap();
-    filer.core.forget_changes().await.unwrap();
-    assert_eq!(ask(&filer, Some(Since::Cursor(now.next)), 0).await, Err(ErrorCode::ChangesGone));
+    filer.core.expire_changes().await.unwrap();
+    assert_eq!(poll(&filer, Some(Since::Cursor(now.next)), 0).await, Err(ErrorCode::ChangesGone));
     filer.shutdown().await.unwrap();
 }
 
@@ -95,20 +95,20 @@ async fn watcher(filer: &Filer, caller: Caller) -> Watcher {
     (caller, ChangesQuery { since: query::Since::Cursor(page.next), ..now })
 }
 
-async fn ask_all(filer: &Filer, watchers: &[Watcher], wait: Duration) -> Vec<ChangesPage> {
-    let asked = watchers.iter().map(|(caller, wanted)| filer.core.changes(*caller, wanted.clone(), wait));
-    join_all(asked).await.into_iter().map(Result::unwrap).collect()
+async fn poll_all(filer: &Filer, watchers: &[Watcher], wait: Duration) -> Vec<ChangesPage> {
+    let pending = watchers.iter().map(|(caller, request)| filer.core.changes(*caller, request.clone(), wait));
+    join_all(pending).await.into_iter().map(Result::unwrap).collect()
 }
 
 /// Polls until the filer has cached all the watchers' cursors.
 async fn settle(filer: &Filer, watchers: &[Watcher]) {
-    while filer.core.quiet.len() < watchers.len() {
-        ask_all(filer, watchers, Duration::from_secs(2)).await;
+    while filer.core.feed_waiters.len() < watchers.len() {
+        poll_all(filer, watchers, Duration::from_secs(2)).await;
     }
 }
 
 /// Checks that caught-up waiters need no read. With all read permits taken, any read would hang.
-async fn waiting_needs_no_look(filer: &Filer) {
+async fn assert_waiters_need_no_read(filer: &Filer) {
     let mut watchers = Vec::new();
     for n in 0..20 {
         let token = crate::TokenHash([100 + n; 32]);
@@ -116,26 +116,26 @@ async fn waiting_needs_no_look(filer: &Filer) {
         watchers.push(watcher(filer, Caller::from(&token)).await);
     }
     settle(filer, &watchers).await;
-    let all_places = filer.core.reader.occupy().await;
-    let asked = ask_all(filer, &watchers, Duration::from_millis(100));
-    let pages = tokio::time::timeout(Duration::from_secs(60), asked).await.unwrap();
-    drop(all_places);
-    for (page, (_, wanted)) in pages.into_iter().zip(watchers) {
+    let all_permits = filer.core.reader.block_reads().await;
+    let pending = poll_all(filer, &watchers, Duration::from_millis(100));
+    let pages = tokio::time::timeout(Duration::from_secs(60), pending).await.unwrap();
+    drop(all_permits);
+    for (page, (_, request)) in pages.into_iter().zip(watchers) {
         assert!(page.changes.is_empty() && !page.more);
-        assert_eq!(query::Since::Cursor(page.next), wanted.since);
+        assert_eq!(query::Since::Cursor(page.next), request.since);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_who_wait_need_no_look() {
+async fn caught_up_waiters_cause_no_reads() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
-    waiting_needs_no_look(&filer).await;
+    assert_waiters_need_no_read(&filer).await;
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_a_shared_database_one_look_tells_all_who_wait_what_another_filer_has_written() {
+async fn waiters_see_changes_of_another_filer_on_postgres() {
     let (dirs, mut filers) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Vec::new());
     let database = Address::parse(&Server::shared().database(), None).unwrap();
     for (dir, seed) in dirs.iter().zip(21..) {
@@ -143,9 +143,9 @@ async fn on_a_shared_database_one_look_tells_all_who_wait_what_another_filer_has
         let deps = FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random };
         filers.push(Filer::on_postgres(config(dir.path()), deps, database.clone()).await.unwrap());
     }
-    waiting_needs_no_look(&filers[0]).await;
+    assert_waiters_need_no_read(&filers[0]).await;
     filers[0].bootstrap("default", TOKEN).await.unwrap();
-    let now = ask(&filers[0], None, 0).await.unwrap();
+    let now = poll(&filers[0], None, 0).await.unwrap();
     let waiting: Vec<_> =
         (0..5).map(|_| tokio::spawn(next_page(filers[0].clone(), now.next.clone()))).collect();
     open_session(&filers[1]).await;
@@ -172,41 +172,41 @@ pub(super) async fn act(filer: &Filer, sequence: u64, action: Action) {
 async fn new_key(filer: &Filer, ends_ms: Option<u64>) -> (TenantId, crate::TokenHash) {
     open_session(filer).await;
     let tenant = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
-    let key = NewKey { tenant, ends_ms, ..staff::key(9, None, Access::Read) };
+    let key = NewKey { tenant, ends_ms, ..principal_suite::key(9, None, Access::Read) };
     let token = key.secret.token;
     administer(filer, 1, Change::MakeKey(key)).await;
     (tenant, token)
 }
 
 /// Lets `caller` wait for changes, ends its access with `end`, and returns the error of its next call.
-async fn hears_of_the_end(filer: &Filer, caller: Caller, end: impl Future<Output = ()>) -> ErrorCode {
+async fn error_after_access_ends(filer: &Filer, caller: Caller, end: impl Future<Output = ()>) -> ErrorCode {
     let watchers = [watcher(filer, caller).await];
     settle(filer, &watchers).await;
     end.await;
-    let [(caller, wanted)] = watchers;
-    let refused = filer.core.changes(caller, wanted, Duration::from_secs(2)).await;
+    let [(caller, request)] = watchers;
+    let refused = filer.core.changes(caller, request, Duration::from_secs(2)).await;
     filer.shutdown().await.unwrap();
     refused.unwrap_err().code
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_hears_when_his_key_is_revoked() {
+async fn revoked_key_ends_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (tenant, token) = new_key(&filer, None).await;
     let revoke = administer(&filer, 2, Change::RevokeKey { tenant, name: "card 9".to_owned() });
-    let refused = hears_of_the_end(&filer, Caller::from(&token), revoke).await;
+    let refused = error_after_access_ends(&filer, Caller::from(&token), revoke).await;
     assert_eq!(refused, ErrorCode::Unauthenticated);
 }
 
-fn lab(deed: SpaceDeed) -> Change {
-    Change::Space(ChangeSpace { name: "lab".to_owned(), deed })
+fn lab(deed: NamespaceOp) -> Change {
+    Change::Namespace(ChangeNamespace { name: "lab".to_owned(), op: deed })
 }
 
 /// Creates a shared namespace owned by the administrators' tenant.
 async fn new_lab(filer: &Filer, sequence: u64) -> TenantId {
     let id = TenantId::from_random(77);
-    let new = NewSpace {
+    let new = NewNamespace {
         id,
         root: EntryId::from_random(78),
         owner: None,
@@ -215,47 +215,48 @@ async fn new_lab(filer: &Filer, sequence: u64) -> TenantId {
         seed: 79,
         key: None,
     };
-    administer(filer, sequence, lab(SpaceDeed::Create(new))).await;
+    administer(filer, sequence, lab(NamespaceOp::Create(new))).await;
     id
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_in_a_shared_namespace_hears_when_his_tenant_is_put_out() {
+async fn removal_from_a_namespace_ends_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (_, token) = new_key(&filer, None).await;
     let id = new_lab(&filer, 2).await;
-    let put_out = administer(&filer, 3, lab(SpaceDeed::Dismiss { member: "default".to_owned() }));
-    let refused = hears_of_the_end(&filer, Caller { token, tree: Some(id) }, put_out).await;
+    let remove_member =
+        administer(&filer, 3, lab(NamespaceOp::RemoveMember { member: "default".to_owned() }));
+    let refused = error_after_access_ends(&filer, Caller { token, tree: Some(id) }, remove_member).await;
     assert_eq!(refused, ErrorCode::NotFound);
 }
 
 /// The user's tenant stays a member, so none of the namespace's rows change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_who_waits_in_a_shared_namespace_hears_when_his_own_tenant_shuts_him_out() {
+async fn revoked_user_grant_ends_namespace_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (tenant, _) = new_key(&filer, None).await;
-    let (id, sort) = (staff::person(1), Sort::User(Role::Member));
-    let change = PeopleChange::Create { id, name: "ann".to_owned(), sort };
-    administer(&filer, 2, Change::People { tenant, change }).await;
-    let key = NewKey { tenant, ..staff::key(8, Some("ann"), Access::Read) };
+    let (id, sort) = (principal_suite::person(1), PrincipalKind::User(Role::Member));
+    let change = PrincipalChange::Create { id, name: "ann".to_owned(), kind: sort };
+    administer(&filer, 2, Change::Principals { tenant, change }).await;
+    let key = NewKey { tenant, ..principal_suite::key(8, Some("ann"), Access::Read) };
     let token = key.secret.token;
     administer(&filer, 3, Change::MakeKey(key)).await;
     let tree = Some(new_lab(&filer, 4).await);
-    let ann = || Grantee::Named(staff::user("ann"));
-    act(&filer, 5, staff::permit("shared/lab", ann(), Relation::VIEWER)).await;
-    let change = PermitChange::Revoke { relation: None };
-    let revoke = Permit { path: "shared/lab".to_owned(), to: ann(), change, idempotency: None };
-    let shut_out = act(&filer, 6, Action::Permit(revoke));
-    let refused = hears_of_the_end(&filer, Caller { token, tree }, shut_out).await;
+    let ann = || Grantee::Named(principal_suite::user("ann"));
+    act(&filer, 5, principal_suite::permit("shared/lab", ann(), Relation::VIEWER)).await;
+    let change = PermissionChange::Revoke { relation: None };
+    let revoke = SetPermission { path: "shared/lab".to_owned(), to: ann(), change, idempotency: None };
+    let revoke_access = act(&filer, 6, Action::SetPermission(revoke));
+    let refused = error_after_access_ends(&filer, Caller { token, tree }, revoke_access).await;
     assert_eq!(refused, ErrorCode::NotFound);
 }
 
 /// The system clock with an adjustable forward offset on the wall time.
-struct Ahead(SharedClock, AtomicU64);
+struct OffsetClock(SharedClock, AtomicU64);
 
-impl Clock for Ahead {
+impl Clock for OffsetClock {
     fn wall_ms(&self) -> u64 {
         self.0.wall_ms() + self.1.load(Ordering::Relaxed)
     }
@@ -266,14 +267,14 @@ impl Clock for Ahead {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_hears_when_his_key_has_expired() {
+async fn expired_key_ends_watch() {
     const HOUR_MS: u64 = 3_600_000;
     let dir = tempfile::tempdir().unwrap();
-    let clock = Arc::new(Ahead(SystemClock::shared(), AtomicU64::new(0)));
-    let filer = start_by(clock.clone(), config(dir.path())).await;
+    let clock = Arc::new(OffsetClock(SystemClock::shared(), AtomicU64::new(0)));
+    let filer = start_with_clock(clock.clone(), config(dir.path())).await;
     let (_, token) = new_key(&filer, Some(clock.wall_ms() + HOUR_MS)).await;
     // Expiry writes no row, so no notifier fires.
     let expire = async { clock.1.store(HOUR_MS, Ordering::Relaxed) };
-    let refused = hears_of_the_end(&filer, Caller::from(&token), expire).await;
+    let refused = error_after_access_ends(&filer, Caller::from(&token), expire).await;
     assert_eq!(refused, ErrorCode::Unauthenticated);
 }

@@ -2,7 +2,7 @@
 
 use hay_common::random::SharedRandom;
 use hay_consensus::MembersChange;
-use hay_consensus::switchboard::Switchboard;
+use hay_consensus::memory_network::MemoryNetwork;
 use hay_proto::rpc::{leader_of, to_failure};
 
 use super::*;
@@ -12,33 +12,33 @@ pub(super) const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
 
 async fn join(
     dir: &Path,
-    board: &Switchboard,
+    memory_network: &MemoryNetwork,
     address: &str,
     peers: &[&str],
     random: SharedRandom,
 ) -> Arc<Filer> {
     let config = FilerConfig { address: address.to_owned(), snapshot_every_entries: 50, ..config(dir) };
-    join_as(config, board, peers, random).await.unwrap()
+    join_as(config, memory_network, peers, random).await.unwrap()
 }
 
 pub(super) async fn join_as(
     config: FilerConfig,
-    board: &Switchboard,
+    memory_network: &MemoryNetwork,
     peers: &[&str],
     random: SharedRandom,
 ) -> Result<Arc<Filer>, StartError> {
     let deps = FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random };
     let peers = peers.iter().map(|peer| (*peer).to_owned()).collect();
     let address = config.address.clone();
-    let network = FilerNetwork { peers, transport: board.from(&address) };
+    let network = FilerNetwork { peers, transport: memory_network.from(&address) };
     let filer = Filer::join(config, deps, network).await?;
-    board.plug(&address, filer.group().unwrap().clone());
+    memory_network.attach(&address, filer.group().unwrap().clone());
     Ok(filer)
 }
 
-pub(super) async fn eventually<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> T {
+pub(super) async fn eventually<T>(what: &str, probe: impl AsyncFn() -> Option<T>) -> T {
     for _ in 0..1_200 {
-        if let Some(found) = look().await {
+        if let Some(found) = probe().await {
             return found;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
@@ -48,33 +48,39 @@ pub(super) async fn eventually<T>(what: &str, look: impl AsyncFn() -> Option<T>)
 
 /// Waits until all filers are ready and returns the leader's index.
 pub(super) async fn leader(filers: &[Arc<Filer>]) -> usize {
-    eventually("one leads and the others follow", async || {
-        let whole = filers.iter().all(|filer| filer.ready().is_ok());
-        filers.iter().position(|filer| filer.group_status().leading).filter(|_| whole)
+    eventually("a leader is elected and all filers are ready", async || {
+        let all_ready = filers.iter().all(|filer| filer.ready().is_ok());
+        filers.iter().position(|filer| filer.group_status().leading).filter(|_| all_ready)
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_acts_once_whoever_leads_and_a_follower_names_the_leader() {
+async fn command_applies_once_across_failover_and_followers_redirect() {
     let dirs: Vec<_> = ADDRESSES.iter().map(|_| tempfile::tempdir().unwrap()).collect();
-    let board = Switchboard::new(SeededRandom::shared(3));
+    let memory_network = MemoryNetwork::new(SeededRandom::shared(3));
     let mut filers = Vec::new();
     for (n, dir) in dirs.iter().enumerate() {
         let random = SeededRandom::shared(n as u64 + 10);
-        filers.push(join(dir.path(), &board, ADDRESSES[n], &ADDRESSES, random).await);
+        filers.push(join(dir.path(), &memory_network, ADDRESSES[n], &ADDRESSES, random).await);
     }
     let first = leader(&filers).await;
     assert!(filers[first].bootstrap_once("default", TOKEN, false).await.unwrap());
-    assert!(filers[first].bootstrap_once("default", TOKEN, false).await.unwrap(), "it is known");
+    assert!(
+        filers[first].bootstrap_once("default", TOKEN, false).await.unwrap(),
+        "the token is already an administrator"
+    );
     let other = crate::TokenHash([8; 32]);
-    assert!(!filers[first].bootstrap_once("default", other, false).await.unwrap(), "it is not added later");
-    assert!(filers[first].bootstrap_once("default", other, true).await.unwrap(), "unless it is asked for");
+    assert!(
+        !filers[first].bootstrap_once("default", other, false).await.unwrap(),
+        "a later token is not added"
+    );
+    assert!(filers[first].bootstrap_once("default", other, true).await.unwrap(), "`renew` adds it");
     open_session(&filers[first]).await;
 
-    let wanted = || command(1, v1::command::Op::PutFile(put("d/file", with_copy(1, 100))));
+    let put_command = || command(1, v1::command::Op::PutFile(put("d/file", with_copy(1, 100))));
     let follower = &filers[(first + 1) % 3];
-    let request = || Request::new(v1::CommitBatchRequest { commands: vec![wanted()] });
+    let request = || Request::new(v1::CommitBatchRequest { commands: vec![put_command()] });
     for refused in [
         follower.commit_batch(request()).await.unwrap_err(),
         follower
@@ -91,13 +97,17 @@ async fn a_command_acts_once_whoever_leads_and_a_follower_names_the_leader() {
         assert_eq!(leader_of(&refused).as_deref(), Some(ADDRESSES[first]));
     }
 
-    let answer = commit(&filers[first], vec![wanted()]).await.remove(0);
+    let answer = commit(&filers[first], vec![put_command()]).await.remove(0);
     assert!(answer.created, "{answer:?}");
     // The leader stops, and the client retries as if the reply had been lost.
-    board.unplug(ADDRESSES[first]);
+    memory_network.detach(ADDRESSES[first]);
     filers.remove(first).shutdown().await.unwrap();
     let second = leader(&filers).await;
-    assert_eq!(commit(&filers[second], vec![wanted()]).await, [answer], "the first answer again");
+    assert_eq!(
+        commit(&filers[second], vec![put_command()]).await,
+        [answer],
+        "the retry gets the stored reply"
+    );
     assert_eq!(status(&filers[second]).await.tenants[0].files, 1);
     for filer in filers {
         filer.shutdown().await.unwrap();
@@ -110,92 +120,93 @@ fn to_status_of(result: Result<bool, Failure>, filer: &Filer) -> tonic::Status {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_was_alone_is_joined_by_others_that_get_a_snapshot() {
+async fn filers_join_a_single_filer_by_snapshot() {
     let dirs: Vec<_> = ADDRESSES.iter().map(|_| tempfile::tempdir().unwrap()).collect();
-    let board = Switchboard::new(SeededRandom::shared(4));
-    let alone = start(config(dirs[0].path())).await;
-    open_session(&alone).await;
+    let memory_network = MemoryNetwork::new(SeededRandom::shared(4));
+    let single = start(config(dirs[0].path())).await;
+    open_session(&single).await;
     for n in 1..=300 {
         let put = put(&format!("d/{n}"), with_copy(n, u128::from(n)));
         assert_eq!(
-            code(&commit(&alone, vec![command(n, v1::command::Op::PutFile(put))]).await[0].failure),
+            code(&commit(&single, vec![command(n, v1::command::Op::PutFile(put))]).await[0].failure),
             None
         );
     }
-    alone.shutdown().await.unwrap();
-    drop(alone);
+    single.shutdown().await.unwrap();
+    drop(single);
 
-    let mut filers = vec![join(dirs[0].path(), &board, ADDRESSES[0], &[], SeededRandom::shared(20)).await];
-    eventually("it leads again", async || filers[0].ready().ok()).await;
+    let mut filers =
+        vec![join(dirs[0].path(), &memory_network, ADDRESSES[0], &[], SeededRandom::shared(20)).await];
+    eventually("the restarted filer is the leader", async || filers[0].ready().ok()).await;
     for n in 300..500 {
         filers[0].bootstrap("default", TOKEN).await.unwrap_or_else(|e| panic!("{n}: {e}"));
     }
     for n in 1..3 {
         let random = SeededRandom::shared(n as u64 + 20);
-        let new = join(dirs[n].path(), &board, ADDRESSES[n], &ADDRESSES, random).await;
-        eventually("it gets a vote", async || {
+        let new = join(dirs[n].path(), &memory_network, ADDRESSES[n], &ADDRESSES, random).await;
+        eventually("the new filer becomes a voter", async || {
             let change = filers[0].group().unwrap().change_members(ADDRESSES[n], MembersChange::Add, false);
             change.await.ok()
         })
         .await;
         filers.push(new);
     }
-    assert!(board.snapshots_sent() >= 2, "{} snapshots", board.snapshots_sent());
-    board.unplug(ADDRESSES[0]);
+    assert!(memory_network.snapshots_sent() >= 2, "{} snapshots", memory_network.snapshots_sent());
+    memory_network.detach(ADDRESSES[0]);
     filers.remove(0).shutdown().await.unwrap();
-    let leads = leader(&filers).await;
-    assert_eq!(status(&filers[leads]).await.tenants[0].files, 300);
-    assert!(resolve(&filers[leads], "d/7").await.entry.is_some());
+    let leader_index = leader(&filers).await;
+    assert_eq!(status(&filers[leader_index]).await.tenants[0].files, 300);
+    assert!(resolve(&filers[leader_index], "d/7").await.entry.is_some());
     for filer in filers {
         filer.shutdown().await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_one_that_is_left_goes_on_alone_with_all_it_had() {
+async fn forced_recovery_keeps_the_survivors_data() {
     let dirs: Vec<_> = ADDRESSES.iter().map(|_| tempfile::tempdir().unwrap()).collect();
-    let board = Switchboard::new(SeededRandom::shared(5));
+    let memory_network = MemoryNetwork::new(SeededRandom::shared(5));
     let mut filers = Vec::new();
     for (n, dir) in dirs.iter().enumerate() {
         let random = SeededRandom::shared(n as u64 + 30);
-        filers.push(join(dir.path(), &board, ADDRESSES[n], &ADDRESSES, random).await);
+        filers.push(join(dir.path(), &memory_network, ADDRESSES[n], &ADDRESSES, random).await);
     }
-    let left = leader(&filers).await;
-    assert!(filers[left].bootstrap_once("default", TOKEN, false).await.unwrap());
-    open_session(&filers[left]).await;
+    let survivor = leader(&filers).await;
+    assert!(filers[survivor].bootstrap_once("default", TOKEN, false).await.unwrap());
+    open_session(&filers[survivor]).await;
     let file = put("d/file", with_copy(1, 100));
-    let answer = commit(&filers[left], vec![command(1, v1::command::Op::PutFile(file))]).await.remove(0);
+    let answer = commit(&filers[survivor], vec![command(1, v1::command::Op::PutFile(file))]).await.remove(0);
     assert!(answer.created, "{answer:?}");
     let all = || v1::ChangesRequest { caller: caller(), limit: 10, ..Default::default() };
-    let next = filers[left].changes(Request::new(all())).await.unwrap().into_inner().next;
+    let next = filers[survivor].changes(Request::new(all())).await.unwrap().into_inner().next;
     for (address, filer) in ADDRESSES.iter().zip(filers) {
-        board.unplug(address);
+        memory_network.detach(address);
         filer.shutdown().await.unwrap();
     }
 
-    let (dir, disk) = (config(dirs[left].path()).dir, RealDisk::shared());
+    let (dir, disk) = (config(dirs[survivor].path()).dir, RealDisk::shared());
     let (random, clock) = (SeededRandom::shared(40), SystemClock::shared());
-    let seen = go_on_alone(&dir, &disk, None).await.unwrap();
+    let seen = force_single_node(&dir, &disk, None).await.unwrap();
     assert_eq!((seen.others.len(), seen.is_voter), (2, true));
-    let given = Some((random.as_ref(), clock.as_ref()));
-    assert_eq!(go_on_alone(&dir, &disk, given).await.unwrap(), seen, "it was only looked at");
-    assert_eq!(go_on_alone(&dir, &disk, given).await.unwrap().others, []);
+    let recovery = Some((random.as_ref(), clock.as_ref()));
+    assert_eq!(force_single_node(&dir, &disk, recovery).await.unwrap(), seen, "the dry run changed nothing");
+    assert_eq!(force_single_node(&dir, &disk, recovery).await.unwrap().others, []);
 
-    let alone = join(dirs[left].path(), &board, ADDRESSES[left], &ADDRESSES, random).await;
-    eventually("it leads", async || alone.ready().ok()).await;
-    assert!(resolve(&alone, "d/file").await.entry.is_some());
+    let single = join(dirs[survivor].path(), &memory_network, ADDRESSES[survivor], &ADDRESSES, random).await;
+    eventually("the recovered filer is the leader", async || single.ready().ok()).await;
+    assert!(resolve(&single, "d/file").await.entry.is_some());
     // Contents that only the other members knew are kept until an operator releases the backup.
-    let (kept, _) = alone.kept_backups().await.unwrap();
+    let (kept, _) = single.retained_backups().await.unwrap();
     assert!(kept.iter().any(|backup| backup.is_source && backup.row.expires_ms.is_none()), "{kept:?}");
     // Other members may have served change numbers that this one will reuse.
     let since = Some(v1::changes_request::Since::Cursor(next));
-    let refused = alone.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap_err();
+    let refused = single.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
-    let next = alone.changes(Request::new(all())).await.unwrap().into_inner().next;
+    let next = single.changes(Request::new(all())).await.unwrap().into_inner().next;
     let new = put("new", v1::put_file::Content::Empty(v1::Empty {}));
-    assert!(commit(&alone, vec![command(2, v1::command::Op::PutFile(new))]).await[0].created);
+    assert!(commit(&single, vec![command(2, v1::command::Op::PutFile(new))]).await[0].created);
     let since = Some(v1::changes_request::Since::Cursor(next));
-    let told = alone.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap();
-    assert_eq!(told.into_inner().changes.len(), 1);
-    alone.shutdown().await.unwrap();
+    let reported = single.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap();
+    assert_eq!(reported.into_inner().changes.len(), 1);
+    single.shutdown().await.unwrap();
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::replicas::{ListPlace, ListedPage};
+use hay_client::replicas::{ListCursor, ListedPage};
 use hay_client::volume::NeedleRange;
 use hay_common::codec::Encoder;
 use hay_common::ids::{ContentHash, Cookie, CopyId, Epoch, NodeId, VolumeId};
@@ -13,10 +13,14 @@ use hay_common::model::{Chunk, Codec, Copy, CopyState, Location, SizeClass, Volu
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use super::super::merger::pass;
-use super::super::unjoined::Unjoined;
+use super::super::jobs::merge_backoff::MergeBackoff;
+use super::super::jobs::merger::merge_all;
 use super::*;
 use crate::TokenHash;
+
+fn progress() -> hay_jobs::Progress {
+    hay_jobs::Progress::new("test")
+}
 
 fn token(tenant: usize) -> TokenHash {
     TokenHash([0x41 + tenant as u8; 32])
@@ -81,7 +85,7 @@ impl ReadReplicas for Servers {
         &'a self,
         _address: &'a str,
         _volume: VolumeId,
-        _from: Option<ListPlace>,
+        _from: Option<ListCursor>,
     ) -> BoxFuture<'a, Result<ListedPage, Failure>> {
         Box::pin(std::future::ready(Err(Failure::new(ErrorCode::Unavailable, "the merger lists nothing"))))
     }
@@ -99,24 +103,24 @@ fn content() -> Bytes {
     Bytes::from((0..200_000u32).map(|n| (n / 900) as u8).collect::<Vec<_>>())
 }
 
-struct Stage {
+struct Fixture {
     filer: Arc<Filer>,
     servers: Servers,
     _dir: tempfile::TempDir,
 }
 
-impl Stage {
+impl Fixture {
     /// Creates two tenants with the same content: uncompressed in volume `first`, and compressed in volume
     /// `second`.
     async fn new(first: u32, second: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let filer = start(config(dir.path())).await;
         open_session(&filer).await;
-        let stage = Self { filer, servers: Servers::default(), _dir: dir };
+        let fixture = Self { filer, servers: Servers::default(), _dir: dir };
         let compressed = Bytes::from(Encoder::default().encode(&content()).unwrap());
-        stage.put(0, first, Codec::PLAIN, content()).await;
-        stage.put(1, second, Codec::ZSTD, compressed).await;
-        stage
+        fixture.put(0, first, Codec::PLAIN, content()).await;
+        fixture.put(1, second, Codec::ZSTD, compressed).await;
+        fixture
     }
 
     async fn put(&self, tenant: usize, volume: u32, codec: Codec, data: Bytes) {
@@ -133,20 +137,22 @@ impl Stage {
             state: CopyState::Live,
         };
         let chunk = Chunk { hash, size: content().len() as u32 };
-        let with = v1::put_file::Content::Chunk(v1::ChunkRef {
+        let put_content = v1::put_file::Content::Chunk(v1::ChunkRef {
             chunk: Some(chunk.into()),
             new_copy: Some(copy.into()),
         });
         self.filer.bootstrap(&format!("t{tenant}"), token(tenant)).await.unwrap();
         let caller = caller(tenant);
-        let op = v1::command::Op::PutFile(put("f", with));
+        let op = v1::command::Op::PutFile(put("f", put_content));
         let outcomes =
             commit(&self.filer, vec![v1::Command { caller, ..command(1 + tenant as u64, op) }]).await;
         assert_eq!(outcomes[0].failure, None);
     }
 
     async fn merged(&self) -> (u64, u64) {
-        let merged = pass(&self.filer.core, &self.servers, &mut Unjoined::default()).await.unwrap();
+        let merged = merge_all(&self.filer.core, &self.servers, &mut MergeBackoff::default(), &progress())
+            .await
+            .unwrap();
         (merged, status(&self.filer).await.delete_queue)
     }
 
@@ -170,84 +176,91 @@ impl Stage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_copy_is_kept_for_all_tenants_that_have_the_content() {
-    let stage = Stage::new(3, 4).await;
-    assert_eq!(stage.merged().await, (1, 1));
-    assert_eq!(stage.reads(0).await, stage.reads(1).await);
-    assert_eq!(stage.merged().await, (0, 1), "nothing is left to join");
-    stage.filer.shutdown().await.unwrap();
+async fn duplicate_copies_are_merged() {
+    let fixture = Fixture::new(3, 4).await;
+    assert_eq!(fixture.merged().await, (1, 1));
+    assert_eq!(fixture.reads(0).await, fixture.reads(1).await);
+    assert_eq!(fixture.merged().await, (0, 1), "nothing is left to merge");
+    fixture.filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_copies_than_are_compared_at_once_are_joined_in_one_pass() {
-    let stage = Stage::new(3, 4).await;
+async fn many_copies_are_merged_in_one_scan() {
+    let fixture = Fixture::new(3, 4).await;
     let tenants = 3 * hay_namespace::limits::MERGE_COPIES_MAX;
     for tenant in 2..tenants {
-        stage.put(tenant, 3, Codec::PLAIN, content()).await;
+        fixture.put(tenant, 3, Codec::PLAIN, content()).await;
     }
     let others = tenants as u64 - 1;
-    assert_eq!(stage.merged().await, (others, others));
-    let told = status(&stage.filer).await.merger.unwrap();
-    assert_eq!((told.joined, told.looked), (others, tenants as u64));
-    stage.filer.shutdown().await.unwrap();
+    assert_eq!(fixture.merged().await, (others, others));
+    let reported = status(&fixture.filer).await.merger.unwrap();
+    assert_eq!((reported.joined, reported.looked), (others, tenants as u64));
+    fixture.filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotten_copy_never_wins() {
+async fn corrupt_copy_never_wins() {
     // If either copy is corrupt on any replica, the other copy wins.
-    for (rotten, address) in [(0, "a3"), (0, "b3"), (1, "a4"), (1, "b4")] {
-        let stage = Stage::new(3, 4).await;
+    for (corrupt, address) in [(0, "a3"), (0, "b3"), (1, "a4"), (1, "b4")] {
+        let fixture = Fixture::new(3, 4).await;
         let other = content().iter().map(|byte| byte ^ 1).collect::<Vec<_>>();
-        stage.servers.needles.lock().insert((address.into(), rotten), other.into());
-        assert_eq!(stage.merged().await, (1, 1), "{address}");
-        assert_eq!([stage.reads(0).await, stage.reads(1).await], [1 - rotten; 2], "{address}");
-        stage.filer.shutdown().await.unwrap();
+        fixture.servers.needles.lock().insert((address.into(), corrupt), other.into());
+        assert_eq!(fixture.merged().await, (1, 1), "{address}");
+        assert_eq!([fixture.reads(0).await, fixture.reads(1).await], [1 - corrupt; 2], "{address}");
+        fixture.filer.shutdown().await.unwrap();
     }
     // If both copies lack a replica, neither can win.
-    let stage = Stage::new(3, 4).await;
-    stage.servers.needles.lock().remove(&("a3".into(), 0));
-    stage.servers.needles.lock().remove(&("b4".into(), 1));
-    assert_eq!(stage.merged().await, (0, 0));
-    stage.filer.shutdown().await.unwrap();
+    let fixture = Fixture::new(3, 4).await;
+    fixture.servers.needles.lock().remove(&("a3".into(), 0));
+    fixture.servers.needles.lock().remove(&("b4".into(), 1));
+    assert_eq!(fixture.merged().await, (0, 0));
+    fixture.filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_gives_way_only_to_one_that_is_kept_as_well() {
-    let stage = Stage::new(9, 4).await;
-    assert_eq!(stage.merged().await, (1, 1));
-    assert_eq!([stage.reads(0).await, stage.reads(1).await], [1; 2], "there are two of it");
-    stage.filer.shutdown().await.unwrap();
-    let stage = Stage::new(9, 4).await;
-    stage.servers.needles.lock().remove(&("b4".into(), 1));
-    assert_eq!(stage.merged().await, (0, 0), "the other one is whole, and on one server only");
-    stage.filer.shutdown().await.unwrap();
+async fn winner_needs_at_least_as_many_replicas() {
+    let fixture = Fixture::new(9, 4).await;
+    assert_eq!(fixture.merged().await, (1, 1));
+    assert_eq!([fixture.reads(0).await, fixture.reads(1).await], [1; 2], "the copy with two replicas wins");
+    fixture.filer.shutdown().await.unwrap();
+    let fixture = Fixture::new(9, 4).await;
+    fixture.servers.needles.lock().remove(&("b4".into(), 1));
+    assert_eq!(fixture.merged().await, (0, 0), "the intact copy has only one replica");
+    fixture.filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_that_cannot_be_joined_are_not_read_again_in_the_next_pass() {
-    let stage = Stage::new(3, 4).await;
-    stage.servers.needles.lock().remove(&("a3".into(), 0));
-    stage.servers.needles.lock().remove(&("b4".into(), 1));
-    let mut unjoined = Unjoined::default();
+async fn unmergeable_copies_back_off() {
+    let fixture = Fixture::new(3, 4).await;
+    fixture.servers.needles.lock().remove(&("a3".into(), 0));
+    fixture.servers.needles.lock().remove(&("b4".into(), 1));
+    let mut backoff = MergeBackoff::default();
     let mut reads = Vec::new();
     for _ in 0..3 {
-        assert_eq!(pass(&stage.filer.core, &stage.servers, &mut unjoined).await.unwrap(), 0);
-        reads.push(stage.servers.reads.load(Ordering::Relaxed));
+        assert_eq!(
+            merge_all(&fixture.filer.core, &fixture.servers, &mut backoff, &progress()).await.unwrap(),
+            0
+        );
+        reads.push(fixture.servers.reads.load(Ordering::Relaxed));
     }
     assert!(reads[0] > 0 && reads[2] == reads[0], "{reads:?}");
-    stage.filer.shutdown().await.unwrap();
+    fixture.filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn among_copies_with_as_many_replicas_the_hotter_one_wins() {
+async fn faster_tier_wins_among_equal_replica_counts() {
     // Each pair is tried in both orders, so that the ids of the copies cannot decide.
     for (first, second, winner) in [(3, 5, 0), (5, 3, 1), (5, 6, 0), (6, 5, 1)] {
-        let stage = Stage::new(first, second).await;
-        assert_eq!(stage.merged().await, (1, 1), "volumes {first} and {second}");
-        assert_eq!([stage.reads(0).await, stage.reads(1).await], [winner; 2], "volumes {first} and {second}");
-        stage.filer.shutdown().await.unwrap();
+        let fixture = Fixture::new(first, second).await;
+        assert_eq!(fixture.merged().await, (1, 1), "volumes {first} and {second}");
+        assert_eq!(
+            [fixture.reads(0).await, fixture.reads(1).await],
+            [winner; 2],
+            "volumes {first} and {second}"
+        );
+        fixture.filer.shutdown().await.unwrap();
     }
-    let stage = Stage::new(9, 6).await;
-    assert_eq!(stage.merged().await, (0, 0), "the hotter copy has fewer replicas, so both stay");
-    stage.filer.shutdown().await.unwrap();
+    let fixture = Fixture::new(9, 6).await;
+    assert_eq!(fixture.merged().await, (0, 0), "the hotter copy has fewer replicas, so both stay");
+    fixture.filer.shutdown().await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use hay_client::writer::{Stored, Together};
+use hay_client::writer::{BatchItem, Stored};
 use hay_common::ids::{Cookie, CopyId, Epoch, VolumeId};
 use hay_common::staged::StagedData;
 use hay_namespace::command::{Action, Administer, Change, ClientCommand};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::limits::STAGE_BYTES_DEFAULT;
-use crate::server::core::Sent;
+use crate::server::core::AddressedCommand;
 
 /// A mock volume for the packer.
 #[derive(Default)]
@@ -24,7 +24,7 @@ struct Volume {
     /// The replica count to report.
     replicas: usize,
     /// Number of calls to `replicas`.
-    asked: AtomicUsize,
+    replicas_calls: AtomicUsize,
     /// If set, every store call fails with this message.
     problem: Mutex<Option<&'static str>>,
     /// A content that fails to be stored.
@@ -45,20 +45,23 @@ impl Volume {
 
 impl StoreNeedles for Volume {
     fn replicas(&self) -> BoxFuture<'_, Result<usize, Failure>> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.replicas_calls.fetch_add(1, Ordering::SeqCst);
         Box::pin(async { Ok(self.replicas) })
     }
 
-    fn store(&self, contents: Vec<Together>) -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>> {
+    fn store(
+        &self,
+        contents: Vec<BatchItem>,
+    ) -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>> {
         Box::pin(async move {
-            let unavailable = |why: &str| Failure::new(ErrorCode::Unavailable, why);
+            let unavailable = |reason: &str| Failure::new(ErrorCode::Unavailable, reason);
             if let Some(problem) = *self.problem.lock() {
                 return Err(unavailable(problem));
             }
             let (mut needles, stuck) = (self.needles.lock(), self.stuck.lock().clone());
-            let store = |content: Together| {
+            let store = |content: BatchItem| {
                 if Some(&content.data) == stuck.as_ref() {
-                    return Err(unavailable("a needle is there already"));
+                    return Err(unavailable("the needle already exists"));
                 }
                 let cookie = needles.len() as u32;
                 needles.insert((content.key.0, cookie), content.data);
@@ -120,7 +123,7 @@ async fn found(filer: &Filer, path: &str) -> Result<Bytes, u32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
+async fn small_contents_are_staged_and_then_packed() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -132,7 +135,7 @@ async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
     let volume = Volume::on(1);
     *volume.problem.lock() = Some("all disks are full");
     pack(&filer, &volume);
-    until(&filer, "the stage is open", |staging| staging.bytes_max == STAGE_BYTES_DEFAULT).await;
+    until(&filer, "staging is enabled", |staging| staging.bytes_max == STAGE_BYTES_DEFAULT).await;
     for n in 1..=3 {
         let taken = stage(&filer, n, staged(&format!("f{n}"), n, data(n))).await;
         assert_eq!(taken, (None, STAGE_BYTES_DEFAULT));
@@ -144,7 +147,7 @@ async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
     let broken = StagedData::received(bytes(4), 1);
     assert_eq!(stage(&filer, 4, staged("f4", 4, broken.clone())).await.0, gone);
     assert_eq!(stage(&filer, 4, staged("again", 1, broken)).await.0, None, "the tenant owns it");
-    let waits = until(&filer, "why they wait", |staging| !staging.problem.is_empty()).await;
+    let waits = until(&filer, "the packer reports its problem", |staging| !staging.problem.is_empty()).await;
     assert_eq!((waits.contents, waits.bytes, waits.problem.as_str()), (3, 27, "all disks are full"));
     filer.shutdown().await.unwrap();
     drop(filer);
@@ -171,14 +174,14 @@ async fn small_contents_come_with_their_puts_and_go_to_volumes_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_filer_takes_no_contents_that_two_servers_should_have() {
+async fn staging_is_off_if_less_durable_than_a_volume() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     let volume = Volume::on(2);
     pack(&filer, &volume);
     // The second call shows that the first step has finished.
-    while volume.asked.load(Ordering::SeqCst) < 2 {
+    while volume.replicas_calls.load(Ordering::SeqCst) < 2 {
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
     let refused = stage(&filer, 1, staged("f", 1, StagedData::new(bytes(1)))).await;
@@ -187,19 +190,19 @@ async fn one_filer_takes_no_contents_that_two_servers_should_have() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_refused_brings_no_bytes_into_the_log() {
+async fn rejected_put_writes_no_bytes_to_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     pack(&filer, &Volume::on(1));
-    until(&filer, "the stage is open", |staging| staging.bytes_max > 0).await;
+    until(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
     assert_eq!(stage(&filer, 1, staged("d/there", 1, StagedData::new(bytes(1)))).await.0, None);
     let tenant = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
     let quota = Quota { hard_bytes: Some(310), ..Quota::default() };
     let limit = Administer { change: Change::SetQuota { tenant, quota }, idempotency: None };
     let (session, action) = (SessionId::from_random(9), Action::Administer(limit));
     let command = ClientCommand { token: TOKEN, session, sequence: 2, action };
-    filer.core.commit(Sent { command, tree: None }).await.unwrap();
+    filer.core.commit(AddressedCommand { command, tree: None }).await.unwrap();
 
     let large = |path: &str, n| staged(path, n, StagedData::new(vec![7; 5_000].into()));
     let only_new = |path: &str, n| {
@@ -207,10 +210,10 @@ async fn what_is_refused_brings_no_bytes_into_the_log() {
         let condition = Some(v1::Condition { if_none_match_any: true, ..Default::default() });
         v1::command::Op::PutFile(v1::PutFile { condition, ..put })
     };
-    let stranger = v1::Caller { token_hash: Bytes::from_static(&[1; 32]), ..caller().unwrap() };
+    let unknown_caller = v1::Caller { token_hash: Bytes::from_static(&[1; 32]), ..caller().unwrap() };
     let before = filer.group_status().counters.log_bytes;
     for (caller, op, refused) in [
-        (Some(stranger), large("f", 2), "unauthenticated"),
+        (Some(unknown_caller), large("f", 2), "unauthenticated"),
         (caller(), only_new("d/there", 2), "precondition_failed"),
         // The tenant uses 101 bytes, and this content has 210.
         (caller(), large("d/e/f", 110), "quota_exceeded"),
@@ -228,16 +231,16 @@ async fn what_is_refused_brings_no_bytes_into_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn staged_contents_go_into_postgresql_with_the_rest_and_are_packed_from_there() {
+async fn staged_contents_are_packed_after_a_move_to_postgres() {
     let dir = tempfile::tempdir().unwrap();
-    let database = Address::parse(&Server::shared().database(), None).unwrap();
-    let (config, disk) = (config(dir.path()), RealDisk::shared());
+    let database = Address::parse(&Server::start_on_postgres().database(), None).unwrap();
+    let (config, disk) = (config(dir.path()), RealDisk::start_on_postgres());
     let filer = start(config.clone()).await;
     open_session(&filer).await;
     let volume = Volume::on(1);
     *volume.problem.lock() = Some("not yet");
     pack(&filer, &volume);
-    until(&filer, "the stage is open", |staging| staging.bytes_max > 0).await;
+    until(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
     for n in 1..=3 {
         let put = staged(&format!("f{n}"), n, StagedData::new(bytes(n)));
         assert_eq!(stage(&filer, n, put).await.0, None);
@@ -246,7 +249,7 @@ async fn staged_contents_go_into_postgresql_with_the_rest_and_are_packed_from_th
     drop(filer);
     into_postgres(&config, disk, &database, Arc::new(|_| ())).await.unwrap();
 
-    let filer = conversion::shared(config, &database).await;
+    let filer = conversion::start_on_postgres(config, &database).await;
     assert_eq!(found(&filer, "f1").await, Ok(bytes(1)));
     *volume.problem.lock() = None;
     pack(&filer, &volume);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
 use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::replicas::{ListPlace, ListedNeedle, ListedPage};
+use hay_client::replicas::{ListCursor, ListedNeedle, ListedPage};
 use hay_client::volume::NeedleRange;
 use hay_common::backup::BackupPart;
 use hay_common::ids::{BackupId, Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
@@ -13,9 +13,9 @@ use hay_common::model::{SizeClass, VolumeState};
 use hay_namespace::command::Op;
 use parking_lot::Mutex;
 
-use super::conversion::shared;
+use super::conversion::start_on_postgres;
 use super::*;
-use crate::limits::{MERGE_EVERY, STRAY_AGE};
+use crate::limits::{MERGE_INTERVAL, ORPHAN_AGE};
 
 type Name = (NeedleKey, Cookie);
 
@@ -59,22 +59,22 @@ impl ReadReplicas for Server {
     }
 
     fn read<'a>(&'a self, _: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
-        let is_there = self.needles.lock().iter().any(|n| (n.key, n.cookie) == (needle.key, needle.cookie));
-        let absent = Failure::new(*self.absent.lock(), "as told");
-        Box::pin(std::future::ready(if is_there { Ok(Bytes::from_static(b"x")) } else { Err(absent) }))
+        let exists = self.needles.lock().iter().any(|n| (n.key, n.cookie) == (needle.key, needle.cookie));
+        let absent = Failure::new(*self.absent.lock(), "injected failure");
+        Box::pin(std::future::ready(if exists { Ok(Bytes::from_static(b"x")) } else { Err(absent) }))
     }
 
     fn list<'a>(
         &'a self,
         _: &'a str,
         _: VolumeId,
-        from: Option<ListPlace>,
+        from: Option<ListCursor>,
     ) -> BoxFuture<'a, Result<ListedPage, Failure>> {
         let at = from.map_or(0, |place| place.offset as usize);
         let all = self.needles.lock();
         let needles: Vec<_> = all.iter().skip(at).take(2).copied().collect();
         let incarnation = Incarnation::from_random(4);
-        let next = (at + 2 < all.len()).then_some(ListPlace { incarnation, offset: at as u64 + 2, ms: 5 });
+        let next = (at + 2 < all.len()).then_some(ListCursor { incarnation, offset: at as u64 + 2, ms: 5 });
         Box::pin(std::future::ready(Ok(ListedPage { needles, next })))
     }
 }
@@ -91,20 +91,20 @@ fn needle(n: u64, copy: u32, stored_ms: Option<u64>) -> ListedNeedle {
 }
 
 /// Starts a filer with files 1 and 2, and a server with their needles and some unreferenced ones.
-async fn stage(dir: &Path) -> (Arc<Filer>, Arc<Server>) {
+async fn setup(dir: &Path) -> (Arc<Filer>, Arc<Server>) {
     let filer = start(config(dir)).await;
-    let server = stage_on(&filer).await;
+    let server = populate(&filer).await;
     (filer, server)
 }
 
-async fn stage_on(filer: &Filer) -> Arc<Server> {
+async fn populate(filer: &Filer) -> Arc<Server> {
     open_session(filer).await;
     for n in 1..=2u64 {
         let file = put(&format!("f{n}"), with_copy(n, 100 + u128::from(n)));
         commit(filer, vec![command(n, v1::command::Op::PutFile(file))]).await;
     }
-    let now = SystemClock::shared().wall_ms();
-    let old = Some(now - STRAY_AGE.as_millis() as u64 - 60_000);
+    let now = SystemClock::start_on_postgres().wall_ms();
+    let old = Some(now - ORPHAN_AGE.as_millis() as u64 - 60_000);
     let needles = vec![
         needle(1, 101, old),
         // A second needle of the same content, then needles of unknown contents.
@@ -120,12 +120,12 @@ async fn stage_on(filer: &Filer) -> Arc<Server> {
         absent: Mutex::new(ErrorCode::NotFound),
         is_alive: AtomicBool::new(true),
     });
-    reach(filer, &server);
+    connect_volume_clients(filer, &server);
     server
 }
 
-fn reach(filer: &Filer, server: &Arc<Server>) {
-    filer.merge(server.clone(), MERGE_EVERY);
+fn connect_volume_clients(filer: &Filer, server: &Arc<Server>) {
+    filer.merge(server.clone(), MERGE_INTERVAL);
     filer.collect(CollectorConfig::new(server.clone()));
 }
 
@@ -147,11 +147,11 @@ async fn check(filer: &Filer, remove: bool) -> [u64; 4] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_old_needles_that_no_record_names_are_strays() {
+async fn only_old_unreferenced_needles_are_orphans() {
     let dir = tempfile::tempdir().unwrap();
-    let (filer, server) = stage(dir.path()).await;
+    let (filer, server) = setup(dir.path()).await;
     assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
-    assert_eq!(server.needles.lock().len(), 6, "looking removes nothing");
+    assert_eq!(server.needles.lock().len(), 6, "a check without `remove` deletes nothing");
     // Removals shift the mock's pages, so repeat until no orphans are left.
     while check(&filer, true).await[1] > 0 {}
     let left: BTreeSet<u32> = server.needles.lock().iter().map(|needle| needle.cookie.0).collect();
@@ -168,32 +168,33 @@ async fn only_old_needles_that_no_record_names_are_strays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_needle_is_not_old_because_a_clock_once_was_days_ahead() {
+async fn past_clock_jump_makes_no_orphans() {
     let dir = tempfile::tempdir().unwrap();
     let ahead = hay_common::clock::ManualClock::at(
-        SystemClock::shared().wall_ms() + 2 * STRAY_AGE.as_millis() as u64,
+        SystemClock::start_on_postgres().wall_ms() + 2 * ORPHAN_AGE.as_millis() as u64,
     );
-    start_by(ahead, config(dir.path())).await.shutdown().await.unwrap();
-    let (filer, _server) = stage(dir.path()).await;
+    start_with_clock(ahead, config(dir.path())).await.shutdown().await.unwrap();
+    let (filer, _server) = setup(dir.path()).await;
     assert!(
-        status(&filer).await.log_time_ms > SystemClock::shared().wall_ms() + STRAY_AGE.as_millis() as u64
+        status(&filer).await.log_time_ms
+            > SystemClock::start_on_postgres().wall_ms() + ORPHAN_AGE.as_millis() as u64
     );
     assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
-    let told = status(&filer).await.reconciler.unwrap();
-    assert_eq!((told.needles, told.strays, told.removed), (6, 2, 0));
+    let reported = status(&filer).await.reconciler.unwrap();
+    assert_eq!((reported.needles, reported.strays, reported.removed), (6, 2, 0));
     filer.shutdown().await.unwrap();
 }
 
 /// No tenant references the parts of a backup that is stored in volumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_in_the_volumes_is_no_stray_while_it_is_kept() {
+async fn parts_of_a_retained_backup_are_not_orphans() {
     let dir = tempfile::tempdir().unwrap();
-    let (filer, server) = stage(dir.path()).await;
+    let (filer, server) = setup(dir.path()).await;
     let id = BackupId::from_random(5 << 64);
     let stored_ms = server.needles.lock()[0].stored_ms;
     let key = BackupPart::new(id, 1).key();
     server.needles.lock().push(ListedNeedle { key, cookie: Cookie(77), length: 50, stored_ms });
-    assert_eq!(check(&filer, false).await, [7, 3, 2, 0], "nobody knows of it yet");
+    assert_eq!(check(&filer, false).await, [7, 3, 2, 0], "the part is not registered yet");
     let refused = filer.store_backup_part(id, 1, model::copy(77)).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::PreconditionFailed);
     filer.begin_backup(None, id, Duration::from_secs(3600)).await.unwrap();
@@ -204,55 +205,69 @@ async fn a_backup_in_the_volumes_is_no_stray_while_it_is_kept() {
     assert_eq!(filer.backups_in_volumes(vec![id]).await.unwrap(), [id]);
     filer.release_backup(None, id).await.unwrap();
     filer.core.propose(Op::Expire).await.unwrap();
-    assert_eq!(filer.core.sums().await.unwrap().garbage.collected.condemned, 2);
+    assert_eq!(filer.core.totals().await.unwrap().garbage.collected.marked, 2);
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_content_that_no_server_has_is_named() {
+async fn check_reports_lost_content() {
     let dir = tempfile::tempdir().unwrap();
-    let (filer, server) = stage(dir.path()).await;
-    let look = async |code| {
+    let (filer, server) = setup(dir.path()).await;
+    let check_contents_with = async |code| {
         *server.absent.lock() = code;
         let request = Request::new(v1::CheckContentsRequest::default());
         let found = v1::filer_server::Filer::check_contents(&*filer, request).await.unwrap().into_inner();
         assert!(found.copies == 2 && found.next.is_empty(), "{found:?}");
         found.unread.iter().map(|copy| (copy.hash.clone(), copy.lost)).collect::<Vec<_>>()
     };
-    assert_eq!(look(ErrorCode::NotFound).await, []);
+    assert_eq!(check_contents_with(ErrorCode::NotFound).await, []);
     server.needles.lock().retain(|needle| needle.cookie != Cookie(102));
     let hash = model::chunk(2).hash.to_wire();
-    assert_eq!(look(ErrorCode::NotFound).await, [(hash.clone(), true)]);
-    assert_eq!(look(ErrorCode::Unavailable).await, [(hash.clone(), false)], "it may be there yet");
+    assert_eq!(check_contents_with(ErrorCode::NotFound).await, [(hash.clone(), true)]);
+    assert_eq!(
+        check_contents_with(ErrorCode::Unavailable).await,
+        [(hash.clone(), false)],
+        "an unavailable needle is not lost"
+    );
     server.is_alive.store(false, Ordering::Relaxed);
-    let all = look(ErrorCode::NotFound).await;
+    let all = check_contents_with(ErrorCode::NotFound).await;
     assert!(all.len() == 2 && all.contains(&(hash, false)), "a dead server is not asked: {all:?}");
     let remove = v1::Delete { path: Bytes::from_static(b"f2"), ..Default::default() };
     commit(&filer, vec![command(3, v1::command::Op::Delete(remove))]).await;
-    assert_eq!(look(ErrorCode::NotFound).await.len(), 1, "nobody needs the other one any more");
+    assert_eq!(
+        check_contents_with(ErrorCode::NotFound).await.len(),
+        1,
+        "an unreferenced copy is not reported"
+    );
     filer.shutdown().await.unwrap();
 }
 
 /// Needles stored after the dump look like orphans, but are all that remains of that period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn in_a_database_that_came_back_from_a_dump_no_stray_is_removed_and_no_cursor_goes_on() {
+async fn restored_database_keeps_orphans_and_invalidates_cursors() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, url) = (config(dir.path()), hay_real_postgres::Postgres::shared().database());
+    let (config, url) = (config(dir.path()), hay_real_postgres::Postgres::start_on_postgres().database());
     let database = Address::parse(&url, None).unwrap();
-    let note = || note_restored(&database, config.cluster, (SeededRandom::shared(5), SystemClock::shared()));
-    assert!(matches!(note().await, Err(OpenError::Empty)));
-    let filer = shared(config.clone(), &database).await;
+    let mark = || {
+        mark_restored(
+            &database,
+            config.cluster,
+            (SeededRandom::start_on_postgres(5), SystemClock::start_on_postgres()),
+        )
+    };
+    assert!(matches!(mark().await, Err(OpenError::Empty)));
+    let filer = start_on_postgres(config.clone(), &database).await;
     filer.bootstrap("default", TOKEN).await.unwrap();
-    let server = stage_on(&filer).await;
+    let server = populate(&filer).await;
     let now = v1::ChangesRequest { caller: caller(), ..Default::default() };
     let cursor = filer.changes(Request::new(now.clone())).await.unwrap().into_inner().next;
-    assert!(matches!(note().await, Err(OpenError::InUse(_))));
+    assert!(matches!(mark().await, Err(OpenError::InUse(_))));
     filer.shutdown().await.unwrap();
     drop(filer);
 
-    let backup = note().await.unwrap();
-    let filer = shared(config.clone(), &database).await;
-    reach(&filer, &server);
+    let backup = mark().await.unwrap();
+    let filer = start_on_postgres(config.clone(), &database).await;
+    connect_volume_clients(&filer, &server);
     let since = Some(v1::changes_request::Since::Cursor(cursor));
     let refused = filer.changes(Request::new(v1::ChangesRequest { since, ..now })).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::ChangesGone);

@@ -2,12 +2,12 @@
 
 use hay_common::ids::{ContentHash, UploadId};
 use hay_namespace::command::{Action, Caller, NewContent};
-use hay_namespace::schema::uploads::Arrival;
-use hay_namespace::uploads::query::Found;
-use hay_namespace::uploads::{BeginUpload, CompleteUpload, Seen, Uploading};
+use hay_namespace::schema::uploads::UploadMode;
+use hay_namespace::uploads::query::UploadState;
+use hay_namespace::uploads::{BeginUpload, CompleteUpload, UploadOp, UploadProgress};
 use hay_real_postgres::Postgres as Server;
 
-use super::conversion::shared;
+use super::conversion::start_on_postgres;
 use super::feed::act;
 use super::*;
 use crate::server::uploads::{Asked, Told};
@@ -15,52 +15,60 @@ use crate::server::uploads::{Asked, Told};
 /// The completing commit may lose its connection while waiting for the standby. The file is then visible but
 /// not yet replicated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upload_is_said_to_be_complete_once_the_standby_has_its_file() {
+async fn completed_upload_is_reported_only_once_durable() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(&[]);
     let url = server.database();
     let database = url.rsplit('=').next().unwrap();
-    let filer = shared(config(dir.path()), &Address::parse(&url, None).unwrap()).await;
+    let filer = start_on_postgres(config(dir.path()), &Address::parse(&url, None).unwrap()).await;
     filer.bootstrap("default", TOKEN).await.unwrap();
     open_session(&filer).await;
     let (upload, file) = (UploadId::from_random(1), model::put("f", NewContent::Empty));
-    let (arrival, note) = (Arrival::InOrder, String::new());
-    let begin = BeginUpload { upload, file, size: None, arrival, digest: None, note, life_ms: 60_000 };
-    act(&filer, 1, Action::Upload(Uploading::Begin(begin))).await;
-    let (seen, root) = (Seen { chunks: 0, bytes: 0, replaced: 0 }, ContentHash([0; 32]));
-    let complete = CompleteUpload { upload, path: "f".to_owned(), seen, root };
-    act(&filer, 2, Action::Upload(Uploading::Complete(complete))).await;
+    let (arrival, note) = (UploadMode::Sequential, String::new());
+    let begin = BeginUpload {
+        upload,
+        file,
+        size: None,
+        mode: arrival,
+        digest: None,
+        client_metadata: note,
+        ttl_ms: 60_000,
+    };
+    act(&filer, 1, Action::Upload(UploadOp::Begin(begin))).await;
+    let (seen, root) = (UploadProgress { chunks: 0, bytes: 0, replaced: 0 }, ContentHash([0; 32]));
+    let complete = CompleteUpload { upload, path: "f".to_owned(), progress: seen, root };
+    act(&filer, 2, Action::Upload(UploadOp::Complete(complete))).await;
 
     let set_standbys = |names: &str| {
-        server.ask(database, &format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));
-        server.ask(database, "SELECT pg_reload_conf()");
+        server.psql(database, &format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));
+        server.psql(database, "SELECT pg_reload_conf()");
     };
     // Background writes may also wait for the standby, so count only `SELECT` statements.
     let waiting = || {
         let settling =
             "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'SELECT%'";
-        server.ask(database, settling).lines().count()
+        server.psql(database, settling).lines().count()
     };
     set_standbys("nobody");
     // The setting takes a moment to apply. Until then, nothing waits.
-    let settled = loop {
+    let wait_durable = loop {
         let core = filer.core.clone();
-        let settled = tokio::spawn(async move { core.group.settled().await });
-        while !settled.is_finished() && waiting() == 0 {
+        let wait_durable = tokio::spawn(async move { core.backend.wait_durable().await });
+        while !wait_durable.is_finished() && waiting() == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        if !settled.is_finished() {
-            break settled;
+        if !wait_durable.is_finished() {
+            break wait_durable;
         }
     };
     let core = filer.core.clone();
-    let told = tokio::spawn(async move { core.uploads(Caller::from(&TOKEN), Asked::One(upload)).await });
-    while !told.is_finished() && waiting() < 2 {
+    let reported = tokio::spawn(async move { core.uploads(Caller::from(&TOKEN), Asked::One(upload)).await });
+    while !reported.is_finished() && waiting() < 2 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(!told.is_finished(), "nobody but the first database has the file");
+    assert!(!reported.is_finished(), "the reply must wait until the standby has the file");
     set_standbys("");
-    settled.await.unwrap().unwrap();
-    assert!(matches!(told.await.unwrap(), Ok(Told::One(Found::Done(_)))));
+    wait_durable.await.unwrap().unwrap();
+    assert!(matches!(reported.await.unwrap(), Ok(Told::One(UploadState::Done(_)))));
     filer.shutdown().await.unwrap();
 }

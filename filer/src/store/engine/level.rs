@@ -8,7 +8,7 @@ use hay_kv::leveldb::{LevelDb, LevelOptions, Snapshot};
 use hay_namespace::rows::{Order, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::Key;
 
-use super::{Changes, Tier};
+use super::types::{Changes, ReadMode};
 
 /// Size of one table file.
 const TABLE_BYTES: usize = 2 << 20;
@@ -21,7 +21,7 @@ pub struct Level {
     dir: PathBuf,
 }
 
-fn failed(error: impl Into<KvError>) -> RowsError {
+fn rows_error(error: impl Into<KvError>) -> RowsError {
     RowsError::Engine(Box::new(error.into()))
 }
 
@@ -36,21 +36,21 @@ impl Level {
         Ok(Self { db: LevelDb::open_with(dir, &options)?, dir: dir.to_owned() })
     }
 
-    pub fn open_to_read(dir: &Path) -> Result<Self, KvError> {
-        Ok(Self { db: LevelDb::open_to_read(dir, 8 << 20)?, dir: dir.to_owned() })
+    pub fn open_read_only(dir: &Path) -> Result<Self, KvError> {
+        Ok(Self { db: LevelDb::open_read_only(dir, 8 << 20)?, dir: dir.to_owned() })
     }
 
-    pub fn moment(&self, tier: Tier) -> LevelMoment<'_> {
-        let snapshot = (tier == Tier::Disk).then(|| self.db.snapshot());
-        LevelMoment { db: &self.db, snapshot, tier }
+    pub fn snapshot_view(&self, read_mode: ReadMode) -> LevelView<'_> {
+        let snapshot = (read_mode == ReadMode::Disk).then(|| self.db.snapshot());
+        LevelView { db: &self.db, snapshot, read_mode }
     }
 
-    pub fn latest(&self, tier: Tier) -> LevelMoment<'_> {
-        LevelMoment { db: &self.db, snapshot: None, tier }
+    pub fn latest(&self, read_mode: ReadMode) -> LevelView<'_> {
+        LevelView { db: &self.db, snapshot: None, read_mode }
     }
 
     pub fn write(&self, changes: &Changes) -> Result<(), KvError> {
-        Ok(self.db.change(changes.iter().map(|(key, value)| (&key[..], value.as_deref())))?)
+        Ok(self.db.write_batch(changes.iter().map(|(key, value)| (&key[..], value.as_deref())))?)
     }
 
     pub fn flush(&self) -> Result<(), KvError> {
@@ -63,24 +63,24 @@ impl Level {
 }
 
 /// A view of the rows, on a snapshot if one is given.
-pub struct LevelMoment<'d> {
+pub struct LevelView<'d> {
     db: &'d LevelDb,
     snapshot: Option<Snapshot<'d>>,
-    tier: Tier,
+    read_mode: ReadMode,
 }
 
-impl LevelMoment<'_> {
-    fn may_wait(&self) -> Result<(), RowsError> {
-        if self.tier == Tier::Disk { Ok(()) } else { Err(RowsError::NotCached) }
+impl LevelView<'_> {
+    fn check_disk_allowed(&self) -> Result<(), RowsError> {
+        if self.read_mode == ReadMode::Disk { Ok(()) } else { Err(RowsError::NotCached) }
     }
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        self.may_wait()?;
-        self.db.value(key, self.snapshot.as_ref()).map_err(failed)
+        self.check_disk_allowed()?;
+        self.db.get_at(key, self.snapshot.as_ref()).map_err(rows_error)
     }
 
     pub fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        self.may_wait()?;
+        self.check_disk_allowed()?;
         let mut rows = self.db.cursor(self.snapshot.as_ref(), true);
         match order {
             Order::Forward => rows.seek(&range.start),
@@ -88,8 +88,8 @@ impl LevelMoment<'_> {
         }
         while let Some((key, value)) = rows.row().filter(|(key, _)| is_in(range, key)) {
             match (visit(key, value)?, order) {
-                (Walk::On, Order::Forward) => rows.next(),
-                (Walk::On, Order::Reverse) => rows.previous(),
+                (Walk::Continue, Order::Forward) => rows.next(),
+                (Walk::Continue, Order::Reverse) => rows.previous(),
                 (Walk::Seek(to), Order::Forward) => rows.seek(&to),
                 (Walk::Seek(mut to), Order::Reverse) => {
                     // The last row at or before `to` is the last one before its successor.
@@ -100,7 +100,7 @@ impl LevelMoment<'_> {
             }
         }
         // Always check, because LevelDB silently skips unreadable rows.
-        rows.status().map_err(failed)
+        rows.status().map_err(rows_error)
     }
 }
 

@@ -10,8 +10,8 @@ use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, Visit};
 use hay_namespace::schema::keys::Key;
 use parking_lot::{RwLock, RwLockReadGuard};
 
-use super::rows_file::{RowsWriter, at, read_rows};
-use super::{Changes, EngineError};
+use super::rows_file::{RowsWriter, io_error, read_rows};
+use super::types::{Changes, EngineError};
 
 /// Name of the rows file in the database's directory.
 pub const NAME: &str = "rows";
@@ -28,12 +28,12 @@ impl Memory {
         Ok(Self { rows: RwLock::new(rows), dir: dir.to_owned() })
     }
 
-    pub fn open_to_read(dir: &Path) -> Result<Self, EngineError> {
+    pub fn open_read_only(dir: &Path) -> Result<Self, EngineError> {
         Ok(Self { rows: RwLock::new(load(&dir.join(NAME))?), dir: dir.to_owned() })
     }
 
-    pub fn moment(&self) -> MemoryMoment<'_> {
-        MemoryMoment(self.rows.read())
+    pub fn snapshot_view(&self) -> MemoryView<'_> {
+        MemoryView(self.rows.read())
     }
 
     pub fn write(&self, changes: &Changes) {
@@ -48,24 +48,26 @@ impl Memory {
 
     pub fn flush(&self) -> Result<(), EngineError> {
         let (new, path) = (self.dir.join("rows.new"), self.dir.join(NAME));
-        save(&self.rows.read(), &new).map_err(|error| at("write", &new, error))?;
-        fs::rename(&new, &path).map_err(|error| at("replace", &path, error))?;
-        File::open(&self.dir).and_then(|dir| dir.sync_all()).map_err(|error| at("sync", &self.dir, error))
+        save(&self.rows.read(), &new).map_err(|error| io_error("write", &new, error))?;
+        fs::rename(&new, &path).map_err(|error| io_error("replace", &path, error))?;
+        File::open(&self.dir)
+            .and_then(|dir| dir.sync_all())
+            .map_err(|error| io_error("sync", &self.dir, error))
     }
 
     pub fn copy_to(&self, to: &Path) -> Result<(), EngineError> {
         let (from, to_file) = (self.dir.join(NAME), to.join(NAME));
-        fs::create_dir(to).map_err(|error| at("create", to, error))?;
+        fs::create_dir(to).map_err(|error| io_error("create", to, error))?;
         fs::hard_link(&from, &to_file)
             .or_else(|_| fs::copy(&from, &to_file).map(drop))
-            .map_err(|error| at("copy", &from, error))
+            .map_err(|error| io_error("copy", &from, error))
     }
 }
 
 fn save(rows: &MemoryRows, path: &Path) -> io::Result<()> {
-    let mut writer = RowsWriter::begin(BufWriter::new(File::create(path)?))?;
+    let mut writer = RowsWriter::new(BufWriter::new(File::create(path)?))?;
     rows.iter().try_for_each(|(key, value)| writer.push(key, value))?;
-    writer.end()?.into_inner()?.sync_all()
+    writer.finish()?.into_inner()?.sync_all()
 }
 
 fn load(path: &Path) -> Result<MemoryRows, EngineError> {
@@ -79,9 +81,9 @@ fn load(path: &Path) -> Result<MemoryRows, EngineError> {
 }
 
 /// A consistent view that holds the read lock, so writes wait until it is dropped.
-pub struct MemoryMoment<'d>(RwLockReadGuard<'d, MemoryRows>);
+pub struct MemoryView<'d>(RwLockReadGuard<'d, MemoryRows>);
 
-impl MemoryMoment<'_> {
+impl MemoryView<'_> {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         Rows::get(&*self.0, key)
     }

@@ -6,14 +6,14 @@
 //!
 //! Engines are dispatched through an enum, whose cost is negligible next to reading a row.
 
+pub(super) mod bulk_load;
 mod level;
-mod loading;
 mod memory;
+mod per_tenant;
 mod rocks;
 mod rows_file;
-mod tenants;
+mod types;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
@@ -21,18 +21,19 @@ use std::path::Path;
 use hay_kv::KvError;
 use rocksdb::Cache;
 
-use self::level::{Level, LevelMoment};
-pub use self::loading::InOrder;
-use self::loading::{Loading, load};
+use self::level::{Level, LevelView};
 pub(super) use self::memory::NAME as ROWS_FILE;
-use self::memory::{Memory, MemoryMoment};
-use self::rocks::{Rocks, RocksMoment};
+use self::memory::{Memory, MemoryView};
+use self::rocks::{Rocks, RocksView};
 use self::rows_file::Damaged;
 pub(super) use self::rows_file::{RowsWriter, read_rows};
-use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+pub use self::types::EngineError;
+pub(crate) use self::types::all_keys;
+pub(super) use self::types::{Changes, ReadMode};
+use hay_namespace::rows::{Order, Rows, RowsError, Visit};
 use hay_namespace::schema::keys::Key;
 
-use self::tenants::{Tenants, TenantsMoment};
+use self::per_tenant::{PerTenantDb, PerTenantView};
 
 /// The metadata engine (`storage.path_index.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -78,7 +79,7 @@ impl PathIndexMode {
     }
 
     /// Detects the engine from the files in `dir`, for cases where it is not recorded.
-    pub(super) fn found_in(dir: &Path) -> Result<Self, EngineError> {
+    pub(super) fn detect(dir: &Path) -> Result<Self, EngineError> {
         let has = |name: &str| dir.join(name).try_exists();
         if has("rows")? {
             Ok(Self::Memory)
@@ -88,7 +89,7 @@ impl PathIndexMode {
         } else if has("CURRENT")? {
             Ok(Self::LevelDb)
         } else {
-            Err(format!("{} holds no database", dir.display()).into())
+            Err(format!("{} contains no database", dir.display()).into())
         }
     }
 }
@@ -99,40 +100,25 @@ impl fmt::Display for PathIndexMode {
     }
 }
 
-/// An engine-specific error.
-pub type EngineError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Returns true if the error indicates corrupt files.
-pub(super) fn is_damage(error: &EngineError) -> bool {
+pub(super) fn is_corruption(error: &EngineError) -> bool {
     let rocks = error.downcast_ref::<rocksdb::Error>().map(rocksdb::Error::kind);
     rocks == Some(rocksdb::ErrorKind::Corruption)
         || matches!(error.downcast_ref(), Some(KvError::Damaged(_)))
         || error.is::<Damaged>()
 }
 
-/// Rows to write. `None` deletes the key.
-pub(super) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
-
 /// The memory budget for block caches. RocksDB's cache is shared between a database and its replacement.
-pub(super) struct Blocks {
+pub(super) struct BlockCache {
     bytes: usize,
     rocks: Cache,
 }
 
-impl Blocks {
+impl BlockCache {
     pub fn new(bytes: usize) -> Self {
         // A lock-free cache, whose size must not be zero. The 0 lets it estimate the entry size itself.
         Self { bytes, rocks: Cache::new_hyper_clock_cache(bytes.max(1 << 20), 0) }
     }
-}
-
-/// Where a query may read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tier {
-    /// Only from memory, without blocking.
-    Memory,
-    /// From memory or disk.
-    Disk,
 }
 
 /// An open database with one writer thread and any number of readers.
@@ -140,53 +126,53 @@ pub(super) enum Database {
     Memory(Memory),
     LevelDb(Level),
     RocksDb(Rocks),
-    PerTenant(Tenants),
+    PerTenant(PerTenantDb),
 }
 
 impl Database {
     /// Opens or creates the database in `dir`.
-    pub fn open(mode: PathIndexMode, dir: &Path, blocks: &Blocks) -> Result<Self, EngineError> {
+    pub fn open(mode: PathIndexMode, dir: &Path, blocks: &BlockCache) -> Result<Self, EngineError> {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open(dir)?),
             PathIndexMode::LevelDb => Self::LevelDb(Level::open(dir, blocks.bytes)?),
             PathIndexMode::RocksDb => Self::RocksDb(Rocks::open(dir, &blocks.rocks)?),
-            PathIndexMode::RocksDbPerTenant => Self::PerTenant(Tenants::open(dir, &blocks.rocks)?),
+            PathIndexMode::RocksDbPerTenant => Self::PerTenant(PerTenantDb::open(dir, &blocks.rocks)?),
         })
     }
 
     /// Opens the database in `dir` read-only. At most an info log is written there.
-    pub fn open_to_read(mode: PathIndexMode, dir: &Path) -> Result<Self, EngineError> {
+    pub fn open_read_only(mode: PathIndexMode, dir: &Path) -> Result<Self, EngineError> {
         Ok(match mode {
-            PathIndexMode::Memory => Self::Memory(Memory::open_to_read(dir)?),
-            PathIndexMode::LevelDb => Self::LevelDb(Level::open_to_read(dir)?),
-            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open_to_read(dir)?),
-            PathIndexMode::RocksDbPerTenant => Self::PerTenant(Tenants::open_to_read(dir)?),
+            PathIndexMode::Memory => Self::Memory(Memory::open_read_only(dir)?),
+            PathIndexMode::LevelDb => Self::LevelDb(Level::open_read_only(dir)?),
+            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open_read_only(dir)?),
+            PathIndexMode::RocksDbPerTenant => Self::PerTenant(PerTenantDb::open_read_only(dir)?),
         })
     }
 
     /// Returns a snapshot for a query. With the memory engine, it blocks writes until it is dropped.
-    pub fn moment(&self, tier: Tier) -> Moment<'_> {
+    pub fn snapshot_view(&self, read_mode: ReadMode) -> EngineView<'_> {
         match self {
-            Self::Memory(rows) => Moment::Memory(rows.moment()),
-            Self::LevelDb(db) => Moment::LevelDb(db.moment(tier)),
-            Self::RocksDb(db) => Moment::RocksDb(db.moment(tier)),
-            Self::PerTenant(db) => Moment::PerTenant(db.moment(tier)),
+            Self::Memory(rows) => EngineView::Memory(rows.snapshot_view()),
+            Self::LevelDb(db) => EngineView::LevelDb(db.snapshot_view(read_mode)),
+            Self::RocksDb(db) => EngineView::RocksDb(db.snapshot_view(read_mode)),
+            Self::PerTenant(db) => EngineView::PerTenant(db.snapshot_view(read_mode)),
         }
     }
 
     /// Returns a view of the latest rows, for the writer.
-    pub fn latest(&self) -> Moment<'_> {
-        self.passing(Tier::Disk)
+    pub fn latest(&self) -> EngineView<'_> {
+        self.live_view(ReadMode::Disk)
     }
 
     /// Returns a view in which each read sees the latest value. It saves the cost of a snapshot for queries
     /// that need no consistency across rows.
-    pub fn passing(&self, tier: Tier) -> Moment<'_> {
+    pub fn live_view(&self, read_mode: ReadMode) -> EngineView<'_> {
         match self {
-            Self::Memory(rows) => Moment::Memory(rows.moment()),
-            Self::LevelDb(db) => Moment::LevelDb(db.latest(tier)),
-            Self::RocksDb(db) => Moment::RocksDb(db.latest(tier)),
-            Self::PerTenant(db) => Moment::PerTenant(db.latest(tier)),
+            Self::Memory(rows) => EngineView::Memory(rows.snapshot_view()),
+            Self::LevelDb(db) => EngineView::LevelDb(db.latest(read_mode)),
+            Self::RocksDb(db) => EngineView::RocksDb(db.latest(read_mode)),
+            Self::PerTenant(db) => EngineView::PerTenant(db.latest(read_mode)),
         }
     }
 
@@ -199,11 +185,6 @@ impl Database {
             Self::PerTenant(db) => db.write(changes)?,
         }
         Ok(())
-    }
-
-    /// Bulk-loads rows. Each part must be in key order and must not overlap existing rows.
-    pub fn load(&self, parts: Vec<InOrder>) -> Result<(), EngineError> {
-        load(self, parts)
     }
 
     /// Makes all writes durable.
@@ -229,14 +210,14 @@ impl Database {
 }
 
 /// A read view of any engine.
-pub(super) enum Moment<'d> {
-    Memory(MemoryMoment<'d>),
-    LevelDb(LevelMoment<'d>),
-    RocksDb(RocksMoment<'d>),
-    PerTenant(TenantsMoment<'d>),
+pub(super) enum EngineView<'d> {
+    Memory(MemoryView<'d>),
+    LevelDb(LevelView<'d>),
+    RocksDb(RocksView<'d>),
+    PerTenant(PerTenantView<'d>),
 }
 
-impl Moment<'_> {
+impl EngineView<'_> {
     /// Looks up sorted keys in one call. Returns `None` if the engine has no cheaper way than single reads.
     pub fn get_all(&self, keys: &[Key]) -> Result<Option<Vec<Option<Vec<u8>>>>, RowsError> {
         match self {
@@ -246,7 +227,7 @@ impl Moment<'_> {
     }
 }
 
-impl Rows for Moment<'_> {
+impl Rows for EngineView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         match self {
             Self::Memory(rows) => rows.get(key),
@@ -264,34 +245,4 @@ impl Rows for Moment<'_> {
             Self::PerTenant(rows) => rows.walk(range, order, visit),
         }
     }
-}
-
-/// Returns a range that contains every key.
-pub(crate) fn everything() -> Range<Key> {
-    vec![0]..vec![0xff]
-}
-
-/// Copies the rows of `from` after the key `after` into `to`, and calls `progress` with the row count of each
-/// batch.
-pub(super) fn copy_rows(
-    from: &Database,
-    to: &Database,
-    after: Option<Key>,
-    progress: &mut dyn FnMut(u64),
-) -> Result<(), RowsError> {
-    let mut range = everything();
-    if let Some(mut after) = after {
-        after.push(0);
-        range.start = after;
-    }
-    let mut loading = Loading::into(to, 0).map_err(RowsError::Engine)?;
-    from.latest().walk(&range, Order::Forward, &mut |key, value| {
-        match loading.push(key, value).map_err(RowsError::Engine)? {
-            0 => {}
-            written => progress(written),
-        }
-        Ok(Walk::On)
-    })?;
-    progress(loading.write().map_err(RowsError::Engine)?);
-    Ok(())
 }

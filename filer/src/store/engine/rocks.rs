@@ -15,8 +15,8 @@ use rocksdb::{
     SstFileWriter, WriteBatch, WriteOptions,
 };
 
-use super::{Changes, EngineError, Tier};
-use crate::limits::{MEMTABLE_BYTES, MEMTABLE_PART_BYTES, MEMTABLE_PARTS_MAX, MEMTABLES_MAX};
+use super::types::{Changes, EngineError, ReadMode};
+use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, SMALL_MEMTABLE_BYTES, SMALL_MEMTABLES_MAX};
 
 /// Maximum number of open files, enough for a billion paths. Reopening a file takes a millisecond. The table
 /// cache has 64 shards that fill unevenly, so this must be well above the number of files.
@@ -32,10 +32,10 @@ const ARENA_BLOCK_BYTES: usize = 256 << 10;
 
 /// Number of small memtables that are flushed together. Inserting into a small memtable is faster, because
 /// the keys compared on the way stay in the CPU cache.
-const MEMTABLE_PARTS_MERGED: i32 = 5;
+const SMALL_MEMTABLES_PER_FLUSH: i32 = 5;
 /// Fraction of such a memtable used for its Bloom filter: 16 bits per row, and more when it holds staged
 /// contents.
-const PART_BLOOM_RATIO: f64 = 0.02;
+const SMALL_MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Number of level 0 files that triggers a compaction. Together they are about the size of the next level,
 /// which would otherwise be rewritten for few new rows.
 const LEVEL_ZERO_FILES: i32 = 6;
@@ -43,7 +43,7 @@ const LEVEL_ZERO_FILES: i32 = 6;
 /// Keeps one memtable insert hint per first key byte, which is the row family. A batch's rows are in key
 /// order, so each insert starts from the previous one of its family. The Rust binding exposes this option
 /// only as a string.
-const PLACES_BY_KIND: &str = "memtable_insert_with_hint_prefix_extractor=capped:1";
+const INSERT_HINT_BY_FAMILY: &str = "memtable_insert_with_hint_prefix_extractor=capped:1";
 
 /// A RocksDB database with one column family, so that a flush always persists a prefix of the writes.
 pub struct Rocks {
@@ -51,7 +51,7 @@ pub struct Rocks {
     options: Options,
 }
 
-pub(super) fn failed(error: rocksdb::Error) -> RowsError {
+pub(super) fn rows_error(error: rocksdb::Error) -> RowsError {
     match error.kind() {
         ErrorKind::Incomplete => RowsError::NotCached,
         _ => RowsError::Engine(Box::new(error)),
@@ -110,28 +110,38 @@ pub(super) fn options(cache: &Cache) -> Options {
 impl Rocks {
     pub fn open(dir: &Path, cache: &Cache) -> Result<Self, rocksdb::Error> {
         let mut options = options(cache);
-        options.set_write_buffer_size(MEMTABLE_PART_BYTES);
-        options.set_max_write_buffer_number(MEMTABLE_PARTS_MAX);
-        options.set_min_write_buffer_number_to_merge(MEMTABLE_PARTS_MERGED);
-        options.set_memtable_prefix_bloom_ratio(PART_BLOOM_RATIO);
-        let options = options.get_options_from_string(PLACES_BY_KIND)?;
+        options.set_write_buffer_size(SMALL_MEMTABLE_BYTES);
+        options.set_max_write_buffer_number(SMALL_MEMTABLES_MAX);
+        options.set_min_write_buffer_number_to_merge(SMALL_MEMTABLES_PER_FLUSH);
+        options.set_memtable_prefix_bloom_ratio(SMALL_MEMTABLE_BLOOM_RATIO);
+        let options = options.get_options_from_string(INSERT_HINT_BY_FAMILY)?;
         // Open the default column family by name, because batched lookups need its handle.
         let all = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.clone());
         Ok(Self { db: DB::open_cf_descriptors(&options, dir, [all])?, options })
     }
 
-    pub fn open_to_read(dir: &Path) -> Result<Self, rocksdb::Error> {
+    pub fn open_read_only(dir: &Path) -> Result<Self, rocksdb::Error> {
         let options = options(&Cache::new_lru_cache(8 << 20));
         Ok(Self { db: DB::open_for_read_only(&options, dir, false)?, options })
     }
 
-    pub fn moment(&self, tier: Tier) -> RocksMoment<'_> {
+    pub fn snapshot_view(&self, read_mode: ReadMode) -> RocksView<'_> {
         let snapshot = self.db.snapshot();
-        RocksMoment { db: &self.db, point: at(Some(&snapshot), tier), snapshot: Some(snapshot), tier }
+        RocksView {
+            db: &self.db,
+            point_read_options: read_options(Some(&snapshot), read_mode),
+            snapshot: Some(snapshot),
+            read_mode,
+        }
     }
 
-    pub fn latest(&self, tier: Tier) -> RocksMoment<'_> {
-        RocksMoment { db: &self.db, point: at(None, tier), snapshot: None, tier }
+    pub fn latest(&self, read_mode: ReadMode) -> RocksView<'_> {
+        RocksView {
+            db: &self.db,
+            point_read_options: read_options(None, read_mode),
+            snapshot: None,
+            read_mode,
+        }
     }
 
     pub fn write(&self, changes: &Changes) -> Result<(), rocksdb::Error> {
@@ -144,7 +154,7 @@ impl Rocks {
                 None => batch.delete(key),
             }
         }
-        self.db.write_opt(batch, &without_log())
+        self.db.write_opt(batch, &without_wal())
     }
 
     pub fn flush(&self) -> Result<(), rocksdb::Error> {
@@ -157,11 +167,11 @@ impl Rocks {
         Checkpoint::new(&self.db)?.create_checkpoint(to)
     }
 
-    /// Returns a writer of table files for bulk loading. `nth` must differ between concurrent writers.
-    pub fn tables(&self, nth: usize) -> Result<Tables<'_>, EngineError> {
-        let path = self.db.path().join(format!("table-{nth}"));
+    /// Returns a writer of table files for bulk loading. `writer_id` must differ between concurrent writers.
+    pub fn tables(&self, writer_id: usize) -> Result<TableWriter<'_>, EngineError> {
+        let path = self.db.path().join(format!("table-{writer_id}"));
         remove(&path)?;
-        Ok(Tables { rocks: self, path, open: None })
+        Ok(TableWriter { rocks: self, path, open: None })
     }
 }
 
@@ -175,13 +185,13 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Builds table files outside the database and then ingests them.
-pub struct Tables<'d> {
+pub struct TableWriter<'d> {
     rocks: &'d Rocks,
     path: PathBuf,
     open: Option<SstFileWriter<'d>>,
 }
 
-impl Tables<'_> {
+impl TableWriter<'_> {
     /// Appends a row, whose key must be greater than the previous one. Returns the table's current size.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<u64, rocksdb::Error> {
         let table = match &mut self.open {
@@ -197,7 +207,7 @@ impl Tables<'_> {
     }
 
     /// Durably ingests the current table. The next row starts a new one.
-    pub fn hand_over(&mut self) -> Result<(), EngineError> {
+    pub fn ingest(&mut self) -> Result<(), EngineError> {
         let Some(mut table) = self.open.take() else { return Ok(()) };
         table.finish()?;
         let mut options = IngestExternalFileOptions::default();
@@ -209,33 +219,36 @@ impl Tables<'_> {
 }
 
 /// A view of the rows, on a snapshot if one is given.
-pub struct RocksMoment<'d> {
+pub struct RocksView<'d> {
     db: &'d DB,
     /// Refers to the snapshot, so it must be dropped first.
-    point: ReadOptions,
+    point_read_options: ReadOptions,
     snapshot: Option<SnapshotWithThreadMode<'d, DB>>,
-    tier: Tier,
+    read_mode: ReadMode,
 }
 
-pub(super) fn at(snapshot: Option<&SnapshotWithThreadMode<'_, DB>>, tier: Tier) -> ReadOptions {
+pub(super) fn read_options(
+    snapshot: Option<&SnapshotWithThreadMode<'_, DB>>,
+    read_mode: ReadMode,
+) -> ReadOptions {
     let mut options = ReadOptions::default();
     if let Some(snapshot) = snapshot {
         options.set_snapshot(snapshot);
     }
-    if tier == Tier::Memory {
+    if read_mode == ReadMode::Memory {
         options.set_read_tier(ReadTier::BlockCache);
     }
     options
 }
 
 /// Copies a pinned value, which avoids an intermediate allocation in the engine.
-pub(super) fn found(value: Option<DBPinnableSlice<'_>>) -> Option<Vec<u8>> {
+pub(super) fn copy_value(value: Option<DBPinnableSlice<'_>>) -> Option<Vec<u8>> {
     value.map(|value| value.to_vec())
 }
 
-impl RocksMoment<'_> {
+impl RocksView<'_> {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        self.db.get_pinned_opt(key, &self.point).map(found).map_err(failed)
+        self.db.get_pinned_opt(key, &self.point_read_options).map(copy_value).map_err(rows_error)
     }
 
     /// Looks up sorted keys in one call, which visits each file only once.
@@ -243,31 +256,31 @@ impl RocksMoment<'_> {
         let Some(all) = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME) else {
             return keys.iter().map(|key| self.get(key)).collect();
         };
-        let values = self.db.batched_multi_get_cf_opt(&all, keys, true, &self.point);
-        values.into_iter().map(|value| value.map(found).map_err(failed)).collect()
+        let values = self.db.batched_multi_get_cf_opt(&all, keys, true, &self.point_read_options);
+        values.into_iter().map(|value| value.map(copy_value).map_err(rows_error)).collect()
     }
 
     pub fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let options = within(at(self.snapshot.as_ref(), self.tier), range);
-        show(self.db.raw_iterator_opt(options), range, order, visit)
+        let options = with_bounds(read_options(self.snapshot.as_ref(), self.read_mode), range);
+        visit_rows(self.db.raw_iterator_opt(options), range, order, visit)
     }
 }
 
-pub(super) fn without_log() -> WriteOptions {
+pub(super) fn without_wal() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
     options
 }
 
 /// Bounds an iterator to `range`.
-pub(super) fn within(mut options: ReadOptions, range: &Range<Key>) -> ReadOptions {
+pub(super) fn with_bounds(mut options: ReadOptions, range: &Range<Key>) -> ReadOptions {
     options.set_iterate_lower_bound(range.start.clone());
     options.set_iterate_upper_bound(range.end.clone());
     options
 }
 
-/// Visits the rows of an iterator that was bounded by [`within`].
-pub(super) fn show(
+/// Visits the rows of an iterator that was bounded by [`with_bounds`].
+pub(super) fn visit_rows(
     mut rows: DBRawIteratorWithThreadMode<'_, DB>,
     range: &Range<Key>,
     order: Order,
@@ -279,12 +292,12 @@ pub(super) fn show(
     }
     while let Some((key, value)) = rows.item() {
         match (visit(key, value)?, order) {
-            (Walk::On, Order::Forward) => rows.next(),
-            (Walk::On, Order::Reverse) => rows.prev(),
+            (Walk::Continue, Order::Forward) => rows.next(),
+            (Walk::Continue, Order::Reverse) => rows.prev(),
             (Walk::Seek(to), Order::Forward) => rows.seek(&to),
             (Walk::Seek(to), Order::Reverse) => rows.seek_for_prev(&to),
             (Walk::Stop, _) => return Ok(()),
         }
     }
-    rows.status().map_err(failed)
+    rows.status().map_err(rows_error)
 }

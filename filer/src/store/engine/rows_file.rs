@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::EngineError;
+use super::types::EngineError;
 
 const MAGIC: &[u8; 8] = b"hayRows1";
 /// Target size of a block. Its last row may exceed this.
@@ -22,14 +22,14 @@ const BLOCK_BYTES_MAX: u32 = 64 << 20;
 
 /// The file is corrupt.
 #[derive(Debug, thiserror::Error)]
-#[error("{path} is damaged: {what}", path = path.display())]
-pub struct Damaged {
+#[error("{path} is corrupt: {reason}", path = path.display())]
+pub struct CorruptFile {
     path: PathBuf,
-    what: &'static str,
+    reason: &'static str,
 }
 
-pub fn at(what: &str, path: &Path, error: io::Error) -> EngineError {
-    format!("{what} {}: {error}", path.display()).into()
+pub fn io_error(operation: &str, path: &Path, error: io::Error) -> EngineError {
+    format!("cannot {operation} {}: {error}", path.display()).into()
 }
 
 /// Writes a rows file. Rows must be pushed in key order.
@@ -39,7 +39,7 @@ pub struct RowsWriter<W> {
 }
 
 impl<W: Write> RowsWriter<W> {
-    pub fn begin(mut to: W) -> io::Result<Self> {
+    pub fn new(mut to: W) -> io::Result<Self> {
         to.write_all(MAGIC)?;
         Ok(Self { to, block: Vec::new() })
     }
@@ -55,7 +55,7 @@ impl<W: Write> RowsWriter<W> {
     }
 
     /// Writes the final empty block. Without it, readers report the file as truncated.
-    pub fn end(mut self) -> io::Result<W> {
+    pub fn finish(mut self) -> io::Result<W> {
         if !self.block.is_empty() {
             self.write_block()?;
         }
@@ -76,42 +76,43 @@ impl<W: Write> RowsWriter<W> {
 }
 
 /// A callback that receives each row.
-pub type Take<'t> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 't;
+pub type RowSink<'t> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 't;
 
-/// Passes the rows of the file at `path` to `take`, reading one block at a time.
-pub fn read_rows(path: &Path, take: &mut Take<'_>) -> Result<(), EngineError> {
-    let mut file = BufReader::new(File::open(path).map_err(|error| at("open", path, error))?);
-    let damaged = |what| EngineError::from(Damaged { path: path.to_owned(), what });
+/// Passes the rows of the file at `path` to `sink`, reading one block at a time.
+pub fn read_rows(path: &Path, sink: &mut RowSink<'_>) -> Result<(), EngineError> {
+    let mut file = BufReader::new(File::open(path).map_err(|error| io_error("open", path, error))?);
+    let corrupt = |reason| EngineError::from(CorruptFile { path: path.to_owned(), reason });
     let read = |file: &mut BufReader<File>, bytes: &mut [u8]| match file.read_exact(bytes) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(damaged("it ends early")),
-        done => done.map_err(|error| at("read", path, error)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(corrupt("unexpected end of file")),
+        done => done.map_err(|error| io_error("read", path, error)),
     };
     let mut magic = [0; 8];
     read(&mut file, &mut magic)?;
     if magic != *MAGIC {
-        return Err(damaged("it begins with something else"));
+        return Err(corrupt("wrong magic number"));
     }
     loop {
-        let (mut len, mut sum) = ([0; 4], [0; 4]);
+        let (mut len, mut checksum) = ([0; 4], [0; 4]);
         read(&mut file, &mut len)?;
-        read(&mut file, &mut sum)?;
+        read(&mut file, &mut checksum)?;
         let len = u32::from_le_bytes(len);
         if len > BLOCK_BYTES_MAX {
-            return Err(damaged("a block has an impossible length"));
+            return Err(corrupt("invalid block length"));
         }
         let mut block = vec![0; len as usize];
         read(&mut file, &mut block)?;
-        if crc32c::crc32c(&block) != u32::from_le_bytes(sum) {
-            return Err(damaged("a checksum is wrong"));
+        if crc32c::crc32c(&block) != u32::from_le_bytes(checksum) {
+            return Err(corrupt("checksum mismatch"));
         }
         if block.is_empty() {
             return Ok(());
         }
         let mut rest = &block[..];
         while !rest.is_empty() {
-            let (key, value, left) = split_row(rest).ok_or_else(|| damaged("a row goes beyond its block"))?;
-            take(key, value)?;
-            rest = left;
+            let (key, value, remainder) =
+                split_row(rest).ok_or_else(|| corrupt("a row extends past the end of its block"))?;
+            sink(key, value)?;
+            rest = remainder;
         }
     }
 }

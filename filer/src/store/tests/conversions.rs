@@ -4,77 +4,82 @@ use std::io;
 
 use hay_common::disk::{DirLock, DiskFile, OpenMode, Space};
 
-use super::convert::content;
+use super::convert::summarize;
+use super::engine::bulk_load::bulk_load;
 use super::*;
 
-fn brought(dir: &Path, from: PathIndexMode, to: PathIndexMode) -> Result<Converted, ConvertError> {
+fn convert_between(dir: &Path, from: PathIndexMode, to: PathIndexMode) -> Result<Converted, ConvertError> {
     convert(dir, Some(from), to, &RealDisk::shared(), &mut |_| ())
 }
 
 #[test]
-fn a_round_through_all_engines_keeps_every_row() {
+fn conversion_through_all_engines_keeps_every_row() {
     use PathIndexMode::{LevelDb, Memory, RocksDb};
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = Stored::open(&path);
+    let mut stored = TestStore::open(&path);
     stored.apply(&commands(500));
-    let whole = dump(&stored);
+    let all_rows = dump(&stored);
     drop(stored);
     let mut digests = Vec::new();
     for (from, to) in
         [(RocksDb, LevelDb), (LevelDb, Memory), (Memory, LevelDb), (LevelDb, RocksDb), (RocksDb, Memory)]
     {
-        let done = brought(&path, from, to).unwrap();
+        let done = convert_between(&path, from, to).unwrap();
         assert_eq!((done.from, done.to), (from, to));
         digests.push(done.content.unwrap().digest);
-        assert_eq!(brought(&path, from, to).unwrap().content, None, "again: there is nothing to do");
-        assert!(matches!(opened(from, &path), Err(OpenStoreError::Mode { .. })));
-        let stored = Stored::open_in(to, &path);
-        assert_eq!((stored.applied(), dump(&stored)), (502, whole.clone()));
+        assert_eq!(
+            convert_between(&path, from, to).unwrap().content,
+            None,
+            "a repeated conversion does nothing"
+        );
+        assert!(matches!(open_store(from, &path), Err(OpenStoreError::Mode { .. })));
+        let stored = TestStore::open_in(to, &path);
+        assert_eq!((stored.applied(), dump(&stored)), (502, all_rows.clone()));
     }
     digests.dedup();
     assert_eq!(digests.len(), 1);
 }
 
 #[test]
-fn nothing_is_done_beside_a_filer_or_without_metadata() {
+fn conversion_refuses_a_locked_or_empty_directory() {
     let dir = tempfile::tempdir().unwrap();
     let (path, disk) = (dir.path().join("filer"), RealDisk::shared());
     std::fs::create_dir(&path).unwrap();
     let to = PathIndexMode::LevelDb;
-    assert!(matches!(brought(&path, PathIndexMode::RocksDb, to), Err(ConvertError::Nothing(_))));
-    drop(Stored::open(&path));
-    assert!(matches!(brought(&path, PathIndexMode::Memory, to), Err(ConvertError::From { .. })));
+    assert!(matches!(convert_between(&path, PathIndexMode::RocksDb, to), Err(ConvertError::NoMetadata(_))));
+    drop(TestStore::open(&path));
+    assert!(matches!(convert_between(&path, PathIndexMode::Memory, to), Err(ConvertError::From { .. })));
     let lock = disk.lock(&path.join("raft/lock")).unwrap();
-    assert!(matches!(brought(&path, PathIndexMode::RocksDb, to), Err(ConvertError::InUse(_))));
+    assert!(matches!(convert_between(&path, PathIndexMode::RocksDb, to), Err(ConvertError::InUse(_))));
     drop(lock);
-    assert!(brought(&path, PathIndexMode::RocksDb, to).unwrap().content.is_some());
+    assert!(convert_between(&path, PathIndexMode::RocksDb, to).unwrap().content.is_some());
 }
 
 /// A starting filer would delete the copy as a leftover. The conversion would continue on its open files and
 /// then delete the original.
 #[test]
-fn a_filer_that_is_started_beside_a_conversion_touches_nothing() {
+fn filer_cannot_start_during_a_conversion() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = Stored::open(&path);
+    let mut stored = TestStore::open(&path);
     stored.apply(&commands(500));
-    let whole = dump(&stored);
+    let all_rows = dump(&stored);
     drop(stored);
     let mut starts = 0;
     let done = convert(&path, None, PathIndexMode::LevelDb, &RealDisk::shared(), &mut |_| {
-        let refused = opened(PathIndexMode::RocksDb, &path).err();
+        let refused = open_store(PathIndexMode::RocksDb, &path).err();
         assert!(matches!(refused, Some(OpenStoreError::InUse(_))), "{refused:?}");
         starts += 1;
     });
     assert!(done.unwrap().content.is_some() && starts > 1);
-    assert_eq!(dump(&Stored::open_in(PathIndexMode::LevelDb, &path)), whole);
+    assert_eq!(dump(&TestStore::open_in(PathIndexMode::LevelDb, &path)), all_rows);
 }
 
 /// A disk on which a move to PostgreSQL finishes just before the directory lock is acquired.
-struct Moving(PathBuf);
+struct MovingDisk(PathBuf);
 
-impl Disk for Moving {
+impl Disk for MovingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         RealDisk.open(path, mode)
     }
@@ -100,110 +105,110 @@ impl Disk for Moving {
         RealDisk.space(path)
     }
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
-        Layout::at(&self.0).set_in_postgres(&RealDisk, true).unwrap();
+        Layout::new(&self.0).set_in_postgres(&RealDisk, true).unwrap();
         RealDisk.lock(path)
     }
 }
 
 #[test]
-fn a_filer_that_is_started_at_the_end_of_a_move_into_a_database_does_not_use_the_files() {
+fn filer_notices_a_move_that_finishes_during_startup() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    drop(Stored::open(&path));
+    drop(TestStore::open(&path));
     // The lock is taken only if a log exists.
     std::fs::create_dir(path.join("raft")).unwrap();
-    let refused = open(&path, PathIndexMode::RocksDb, 8 << 20, Arc::new(Moving(path.clone()))).err();
+    let refused = open(&path, PathIndexMode::RocksDb, 8 << 20, Arc::new(MovingDisk(path.clone()))).err();
     assert!(matches!(refused, Some(OpenStoreError::InPostgres(_))), "{refused:?}");
 }
 
 /// Interrupts a conversion after `after` progress reports. Returns false if it finished first.
-fn cut_off(path: &Path, to: PathIndexMode, after: usize) -> bool {
+fn interrupt(path: &Path, to: PathIndexMode, after: usize) -> bool {
     let mut steps = 0;
     let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         convert(path, None, to, &RealDisk::shared(), &mut |_| {
             steps += 1;
-            assert!(steps <= after, "cut off");
+            assert!(steps <= after, "deliberate interruption");
         })
     }));
     run.is_err()
 }
 
 #[test]
-fn a_conversion_that_is_cut_off_goes_on_and_never_costs_the_metadata() {
+fn interrupted_conversion_resumes_without_data_loss() {
     for to in [PathIndexMode::LevelDb, PathIndexMode::Memory] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("filer");
-        let mut stored = Stored::open(&path);
+        let mut stored = TestStore::open(&path);
         // More rows than fit in one write batch.
         stored.apply(&commands(4_000));
-        let whole = dump(&stored);
+        let all_rows = dump(&stored);
         drop(stored);
-        let mut cuts = 0;
-        while cut_off(&path, to, cuts) {
-            cuts += 2;
+        let mut interruptions = 0;
+        while interrupt(&path, to, interruptions) {
+            interruptions += 2;
             let left = dir.path().join("left");
             copy_dir(&path, &left);
-            assert_eq!(dump(&Stored::open(&left)), whole, "the old engine still has all");
+            assert_eq!(dump(&TestStore::open(&left)), all_rows, "the source is intact");
             std::fs::remove_dir_all(&left).unwrap();
         }
-        assert!(cuts > 4, "{cuts}");
-        assert_eq!(dump(&Stored::open_in(to, &path)), whole);
+        assert!(interruptions > 4, "{interruptions}");
+        assert_eq!(dump(&TestStore::open_in(to, &path)), all_rows);
     }
 }
 
 #[test]
-fn a_copy_of_other_metadata_is_begun_anew() {
+fn stale_partial_copy_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = Stored::open(&path);
+    let mut stored = TestStore::open(&path);
     stored.apply(&commands(4_000));
     drop(stored);
-    assert!(cut_off(&path, PathIndexMode::LevelDb, 2));
+    assert!(interrupt(&path, PathIndexMode::LevelDb, 2));
     let half = path.join("state-2");
     let saved = dir.path().join("half");
     copy_dir(&half, &saved);
-    let sign = std::fs::read(path.join("converting")).unwrap();
+    let conversion_marker = std::fs::read(path.join("converting")).unwrap();
     // A filer runs in the meantime, and the stale partial copy is then put back.
-    let mut stored = Stored::open(&path);
+    let mut stored = TestStore::open(&path);
     assert!(!half.exists() && !path.join("converting").exists());
     stored.log = commands(4_000).iter().map(encode).collect();
     stored.apply(&[Proposal { wall_ms: START_MS + 90_000, op: Op::Tick }]);
-    let whole = dump(&stored);
+    let all_rows = dump(&stored);
     drop(stored);
     copy_dir(&saved, &half);
-    std::fs::write(path.join("converting"), sign).unwrap();
-    brought(&path, PathIndexMode::RocksDb, PathIndexMode::LevelDb).unwrap();
-    assert_eq!(dump(&Stored::open_in(PathIndexMode::LevelDb, &path)), whole);
+    std::fs::write(path.join("converting"), conversion_marker).unwrap();
+    convert_between(&path, PathIndexMode::RocksDb, PathIndexMode::LevelDb).unwrap();
+    assert_eq!(dump(&TestStore::open_in(PathIndexMode::LevelDb, &path)), all_rows);
 }
 
 #[test]
-fn a_row_that_differs_is_found() {
+fn summary_detects_a_differing_row() {
     let dir = tempfile::tempdir().unwrap();
     let sum = |mode, name: &str, change: Option<(Vec<u8>, Option<Vec<u8>>)>| {
-        let db = Database::open(mode, &dir.path().join(name), &Blocks::new(1 << 20)).unwrap();
+        let db = Database::open(mode, &dir.path().join(name), &BlockCache::new(1 << 20)).unwrap();
         let rows = (0..9_000u32).map(|n| (n.to_be_bytes().to_vec(), Some(vec![n as u8; 20])));
         db.write(&rows.collect()).unwrap();
         db.write(&change.into_iter().collect()).unwrap();
-        content(&db, &mut |_| ()).unwrap()
+        summarize(&db, &mut |_| ()).unwrap()
     };
-    let whole = sum(PathIndexMode::LevelDb, "a", None);
-    assert_eq!((whole.rows, whole.bytes), (9_000, 24 * 9_000));
-    assert_eq!(whole, sum(PathIndexMode::RocksDb, "b", None));
+    let all_rows = sum(PathIndexMode::LevelDb, "a", None);
+    assert_eq!((all_rows.rows, all_rows.bytes), (9_000, 24 * 9_000));
+    assert_eq!(all_rows, sum(PathIndexMode::RocksDb, "b", None));
     let key = 4_711u32.to_be_bytes().to_vec();
     for (name, value) in [("c", None), ("d", Some(vec![0; 20])), ("e", Some(vec![4_711u32 as u8; 19]))] {
-        assert_ne!(whole, sum(PathIndexMode::RocksDb, name, Some((key.clone(), value))), "{name}");
+        assert_ne!(all_rows, sum(PathIndexMode::RocksDb, name, Some((key.clone(), value))), "{name}");
     }
 }
 
 /// A crash after an ingestion can leave the temporary name as a hard link to the database's table file.
 #[test]
-fn a_table_that_was_handed_over_is_never_written_to_again() {
+fn ingested_table_is_never_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
-    let open = || Database::open(PathIndexMode::RocksDb, &path, &Blocks::new(1 << 20)).unwrap();
+    let open = || Database::open(PathIndexMode::RocksDb, &path, &BlockCache::new(1 << 20)).unwrap();
     let load = |numbers: std::ops::Range<u32>| {
         let rows = numbers.map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 20]));
-        open().load(vec![Box::new(rows)]).unwrap();
+        bulk_load(&open(), vec![Box::new(rows)]).unwrap();
     };
     load(0..9_000);
     let files = std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
@@ -213,5 +218,5 @@ fn a_table_that_was_handed_over_is_never_written_to_again() {
     std::fs::hard_link(&tables[0], path.join("table-0")).unwrap();
     load(9_000..10_000);
     assert!(!path.join("table-0").exists());
-    assert_eq!(content(&open(), &mut |_| ()).unwrap().rows, 10_000);
+    assert_eq!(summarize(&open(), &mut |_| ()).unwrap().rows, 10_000);
 }

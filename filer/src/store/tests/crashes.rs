@@ -11,7 +11,7 @@ use super::*;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     /// The applied position is written before the commands' changes instead of atomically with them.
-    NotAtOnce,
+    NotAtomic,
     /// A snapshot is labelled with a command that was applied after it was copied.
     LabelledTooEarly,
     /// The log is purged up to the applied position instead of the snapshot.
@@ -20,30 +20,30 @@ enum Fault {
     Unsynced,
 }
 
-const FAULTS: [Fault; 4] = [Fault::NotAtOnce, Fault::LabelledTooEarly, Fault::PurgedTooFar, Fault::Unsynced];
+const FAULTS: [Fault; 4] = [Fault::NotAtomic, Fault::LabelledTooEarly, Fault::PurgedTooFar, Fault::Unsynced];
 
 /// A member's durable state apart from the database.
 #[derive(Clone, Default)]
-struct Kept {
+struct DurableState {
     log: Vec<bytes::Bytes>,
     purged: usize,
     snapshot: Option<(usize, PathBuf)>,
 }
 
 /// A member that crashes after a given number of steps.
-struct Life {
-    stored: Stored,
-    kept: Kept,
+struct CrashingMember {
+    stored: TestStore,
+    durable: DurableState,
     steps_left: usize,
-    left: Option<(PathBuf, Kept)>,
+    crash_image: Option<(PathBuf, DurableState)>,
 }
 
-impl Life {
+impl CrashingMember {
     fn step(&mut self) {
-        if self.steps_left == 0 && self.left.is_none() {
-            let left = self.stored.dir.with_extension("left");
-            crash_copy(&self.stored.dir, &left);
-            self.left = Some((left, self.kept.clone()));
+        if self.steps_left == 0 && self.crash_image.is_none() {
+            let crash_image = self.stored.dir.with_extension("left");
+            crash_copy(&self.stored.dir, &crash_image);
+            self.crash_image = Some((crash_image, self.durable.clone()));
         }
         self.steps_left = self.steps_left.saturating_sub(1);
     }
@@ -51,8 +51,8 @@ impl Life {
     fn apply(&mut self, batch: &[Proposal], fault: Option<Fault>) {
         let from = self.stored.log.len();
         self.stored.log.extend(batch.iter().map(encode));
-        self.kept.log = self.stored.log.clone();
-        if fault == Some(Fault::NotAtOnce) {
+        self.durable.log = self.stored.log.clone();
+        if fault == Some(Fault::NotAtomic) {
             let db = self.stored.shared().db();
             let applied = position(self.stored.log.len()).to_vec();
             db.write(&Changes::from([(keys::applied(), Some(applied))])).unwrap();
@@ -61,7 +61,7 @@ impl Life {
         }
         self.stored.apply_log(from);
         if fault == Some(Fault::PurgedTooFar) {
-            self.kept.purged = from;
+            self.durable.purged = from;
         }
         self.step();
     }
@@ -70,7 +70,10 @@ impl Life {
     fn copy(&mut self, fault: Option<Fault>) -> (usize, PathBuf) {
         let to = self.stored.dir.with_extension(format!("snapshot-{}", self.stored.log.len()));
         if fault == Some(Fault::Unsynced) {
-            crash_copy(&self.stored.dir.join("state-1"), &to.join(machine::snapshot_of(self.stored.mode)));
+            crash_copy(
+                &self.stored.dir.join("state-1"),
+                &to.join(machine::snapshot_subdir(self.stored.mode)),
+            );
         } else {
             self.stored.shared().db().flush().unwrap();
             self.step();
@@ -83,79 +86,80 @@ impl Life {
 
     fn publish(&mut self, snapshot: (usize, PathBuf)) {
         let label = snapshot.0;
-        self.kept.snapshot = Some(snapshot);
+        self.durable.snapshot = Some(snapshot);
         self.step();
-        self.kept.purged = label.saturating_sub(5);
+        self.durable.purged = label.saturating_sub(5);
         self.step();
     }
 }
 
 /// Recovers as the next start would.
-fn recovered(mode: PathIndexMode, dir: &Path, kept: Kept) -> Result<Stored, String> {
-    let mut stored = Stored::open_in(mode, dir);
+fn recovered(mode: PathIndexMode, dir: &Path, durable: DurableState) -> Result<TestStore, String> {
+    let mut stored = TestStore::open_in(mode, dir);
     let mut applied = stored.applied();
-    if let Some((label, path)) = kept.snapshot.filter(|(label, _)| *label > applied) {
+    if let Some((label, path)) = durable.snapshot.filter(|(label, _)| *label > applied) {
         stored.machine().install(&path, position(label)).map_err(|error| error.to_string())?;
         applied = label;
     }
-    if applied < kept.purged {
-        return Err(format!("the log begins after {}, the state ends at {applied}", kept.purged));
+    if applied < durable.purged {
+        return Err(format!("the log begins after {}, the state ends at {applied}", durable.purged));
     }
-    stored.log = kept.log;
+    stored.log = durable.log;
     stored.apply_log(applied);
     Ok(stored)
 }
 
 /// Crashes after `steps` steps and verifies the recovery. Returns `None` if the run has fewer steps.
-fn cut_off(mode: PathIndexMode, fault: Option<Fault>, steps: usize) -> Option<Result<(), String>> {
+fn interrupt(mode: PathIndexMode, fault: Option<Fault>, steps: usize) -> Option<Result<(), String>> {
     let dir = tempfile::tempdir().unwrap();
     let all = commands(240);
-    let stored = Stored::open_in(mode, &dir.path().join("filer"));
-    let mut life = Life { stored, kept: Kept::default(), steps_left: steps, left: None };
+    let stored = TestStore::open_in(mode, &dir.path().join("filer"));
+    let mut member =
+        CrashingMember { stored, durable: DurableState::default(), steps_left: steps, crash_image: None };
     for (round, batch) in all.chunks(30).enumerate() {
-        let early = (round % 3 == 2 && fault == Some(Fault::LabelledTooEarly)).then(|| life.copy(fault));
-        life.apply(batch, fault);
+        let early = (round % 3 == 2 && fault == Some(Fault::LabelledTooEarly)).then(|| member.copy(fault));
+        member.apply(batch, fault);
         match early {
-            Some((_, path)) => life.publish((life.stored.log.len(), path)),
+            Some((_, path)) => member.publish((member.stored.log.len(), path)),
             None if round % 3 == 2 => {
-                let snapshot = life.copy(fault);
-                life.publish(snapshot);
+                let snapshot = member.copy(fault);
+                member.publish(snapshot);
             }
             None => {}
         }
     }
-    let (left, kept) = life.left.take()?;
-    let there = kept.log.len();
-    Some(recovered(mode, &left, kept).and_then(|mut stored| {
-        stored.apply(&all[there..]);
-        let mut wanted = MemoryRows::new();
-        Engine::apply(&mut wanted, &all);
-        if dump(&stored) == dump(&wanted) { Ok(()) } else { Err("other rows".to_owned()) }
+    let (crash_image, durable) = member.crash_image.take()?;
+    let logged = durable.log.len();
+    Some(recovered(mode, &crash_image, durable).and_then(|mut stored| {
+        stored.apply(&all[logged..]);
+        let mut expected = MemoryRows::new();
+        Engine::apply(&mut expected, &all);
+        if dump(&stored) == dump(&expected) { Ok(()) } else { Err("the recovered rows differ".to_owned()) }
     }))
 }
 
 #[test]
-fn a_crash_between_any_two_steps_costs_nothing() {
+fn crash_between_any_two_steps_loses_nothing() {
     for mode in PathIndexMode::ALL {
-        let steps = (0..).map_while(|steps| cut_off(mode, None, steps));
-        let ends: Vec<_> = steps.inspect(|end| assert_eq!(*end, Ok(()), "{mode}")).collect();
-        assert!(ends.len() >= 16, "{}", ends.len());
+        let steps = (0..).map_while(|steps| interrupt(mode, None, steps));
+        let results: Vec<_> = steps.inspect(|end| assert_eq!(*end, Ok(()), "{mode}")).collect();
+        assert!(results.len() >= 16, "{}", results.len());
     }
 }
 
 #[test]
-fn each_broken_rule_is_found() {
+fn each_ordering_violation_is_detected() {
     for (mode, fault) in PathIndexMode::ALL.into_iter().flat_map(|mode| FAULTS.map(|fault| (mode, fault))) {
-        let found = (0..).map_while(|steps| cut_off(mode, Some(fault), steps)).any(|end| end.is_err());
+        let found = (0..).map_while(|steps| interrupt(mode, Some(fault), steps)).any(|end| end.is_err());
         assert!(found, "{fault:?} in {mode}");
     }
 }
 
 #[test]
-fn a_damaged_database_is_made_again_from_the_snapshot_and_the_log() {
+fn corrupt_database_is_rebuilt() {
     for mode in PathIndexMode::ALL {
         let first = if mode == PathIndexMode::Memory { "rows" } else { "CURRENT" };
-        is_made_again(mode, |database| {
+        check_rebuild(mode, |database| {
             // Unlink the file first, because the snapshot has a hard link to it.
             std::fs::remove_file(database.join(first)).unwrap();
             std::fs::write(database.join(first), "nonsense").unwrap();
@@ -165,31 +169,31 @@ fn a_damaged_database_is_made_again_from_the_snapshot_and_the_log() {
 
 /// The engine silently creates an empty database in its place.
 #[test]
-fn a_database_that_is_gone_is_made_again_from_the_snapshot_and_the_log() {
+fn missing_database_is_rebuilt() {
     for mode in PathIndexMode::ALL {
-        is_made_again(mode, |database| std::fs::remove_dir_all(database).unwrap());
+        check_rebuild(mode, |database| std::fs::remove_dir_all(database).unwrap());
     }
 }
 
-fn is_made_again(mode: PathIndexMode, damage: impl FnOnce(&Path)) {
+fn check_rebuild(mode: PathIndexMode, damage: impl FnOnce(&Path)) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = Stored::open_in(mode, &path);
+    let mut stored = TestStore::open_in(mode, &path);
     let all = commands(100);
     stored.apply(&all[..60]);
     let snapshot = dir.path().join("snapshot");
     std::fs::create_dir(&snapshot).unwrap();
     stored.machine().snapshot(&snapshot).unwrap();
     stored.apply(&all[60..]);
-    let (whole, log) = (dump(&stored), stored.log.clone());
+    let (all_rows, log) = (dump(&stored), stored.log.clone());
     drop(stored);
     damage(&path.join("state-1"));
-    assert!(opened(mode, &path).is_err(), "{mode}: without a log there is nothing to make it from");
+    assert!(open_store(mode, &path).is_err(), "{mode}: a rebuild needs a log");
     std::fs::create_dir(path.join("raft")).unwrap();
-    let kept = Kept { log, purged: 55, snapshot: Some((60, snapshot)) };
-    let again = recovered(mode, &path, kept).unwrap();
-    assert_eq!(dump(&again), whole, "{mode}");
+    let durable = DurableState { log, purged: 55, snapshot: Some((60, snapshot)) };
+    let again = recovered(mode, &path, durable).unwrap();
+    assert_eq!(dump(&again), all_rows, "{mode}");
     drop(again);
-    assert!(path.join("unused-state-1-0").exists(), "{mode}: it is kept for people");
-    assert!(Stored::open_in(mode, &path).applied() > 0);
+    assert!(path.join("unused-state-1-0").exists(), "{mode}: the corrupt database is quarantined");
+    assert!(TestStore::open_in(mode, &path).applied() > 0);
 }

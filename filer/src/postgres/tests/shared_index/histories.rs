@@ -2,14 +2,14 @@
 //! model: every tenant tries to read every file and to import every share.
 
 use hay_common::ids::{ImportId, PrincipalId};
-use hay_namespace::model::market::{code, share_id};
-use hay_namespace::model::spaces::{SPACE, admit, create, dismiss, join, space};
-use hay_namespace::moves::Tree;
-use hay_namespace::query::{WantedChunks, resolve};
-use hay_namespace::rows::{At, Order, Walk};
-use hay_namespace::schema::shares::{Hidden, SharingAnswer};
+use hay_namespace::model::multi_tenant::{code, share_id};
+use hay_namespace::model::namespace_suite::{SPACE, admit, change_namespace, create, dismiss, join};
+use hay_namespace::pending_renames::TreeView;
+use hay_namespace::query::{ChunkRange, resolve};
+use hay_namespace::rows::{ClockedRows, Order, Walk};
+use hay_namespace::schema::shares::{SecretHash, SharingAnswer};
+use hay_namespace::shared_namespaces::NamespaceOp;
 use hay_namespace::shares::{ImportShared, Sharing, SharingChange};
-use hay_namespace::spaces::SpaceDeed;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -30,14 +30,14 @@ fn entries(rows: &dyn Rows, tree: u8) -> Vec<(String, EntryRow)> {
     let (mut found, all) = (Vec::new(), keys::under(keys::entry(of(tree), b"")));
     let mut visit = |key: &[u8], value: &[u8]| {
         found.push((String::from_utf8(keys::entry_path(key).to_vec()).unwrap(), EntryRow::decode(value)?));
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     };
-    Tree::of(rows, of(tree)).unwrap().walk(&all, Order::Forward, &mut visit).unwrap();
+    TreeView::new(rows, of(tree)).unwrap().walk(&all, Order::Forward, &mut visit).unwrap();
     found
 }
 
 struct History<'e> {
-    market: Market<'e>,
+    market: MultiTenant<'e>,
     random: StdRng,
     /// The owner of each share, by number.
     shares: Vec<u8>,
@@ -94,12 +94,13 @@ impl History<'_> {
                 replace: true,
                 condition: Condition::default(),
                 directory_seed: ids,
-                at_once: *[1, 100].choose(&mut self.random).unwrap(),
+                batch_size: *[1, 100].choose(&mut self.random).unwrap(),
                 idempotency: None,
             }),
             9 | 10 => {
-                let change = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: self.expiry() };
-                Action::Permit(Permit { path, to: self.grantee(), change, idempotency: None })
+                let change =
+                    PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: self.expiry() };
+                Action::SetPermission(Permit { path, to: self.grantee(), change, idempotency: None })
             }
             _ => {
                 let granted = view(self.market.engine, |rows| entries(rows, tree));
@@ -121,7 +122,7 @@ impl History<'_> {
             self.random.random_range(self.shares.len().saturating_sub(4)..self.shares.len().max(1)) as u8;
         match self.random.random_range(0..7) {
             0 | 1 => {
-                let wanted = CreateShare {
+                let request = CreateShare {
                     allowed: (0..self.random.random_range(0..3))
                         .map(|_| format!("t{}", self.tenant()))
                         .collect(),
@@ -130,7 +131,7 @@ impl History<'_> {
                     keep: self.random.random_ratio(1, 5),
                     ..share_of(&self.existing(n), self.shares.len() as u8)
                 };
-                self.shares.extend(self.market.share(n, wanted).ok().map(|()| n));
+                self.shares.extend(self.market.share(n, request).ok().map(|()| n));
             }
             2..=4 => {
                 let target = format!("{}i{step}", DIRECTORIES.choose(&mut self.random).unwrap());
@@ -154,7 +155,7 @@ impl History<'_> {
             7 => (TOKEN, administer(Change::SuspendTenant { tenant: of(2) })),
             8 => (TOKEN, administer(Change::RevokeKey { tenant: of(n), name: "second".to_owned() })),
             9 if is_late => (TOKEN, administer(Change::DeleteTenant { tenant: of(TENANTS) })),
-            10 if is_late => (token(1), space("lab", SpaceDeed::Delete)),
+            10 if is_late => (token(1), change_namespace("lab", NamespaceOp::Delete)),
             _ => (TOKEN, administer(Change::ResumeTenant { tenant: of(2) })),
         };
         self.has_namespace = true;
@@ -168,7 +169,7 @@ impl History<'_> {
             16 | 17 => self.change_tenants(step),
             18 => {
                 let tenant = of(self.tenant());
-                self.market.op(Op::Carry { tenant, entries: 2 });
+                self.market.op(Op::MoveEntries { tenant, entries: 2 });
             }
             _ => {
                 self.market.wall_ms += self.random.random_range(0..30_000);
@@ -187,11 +188,16 @@ impl History<'_> {
             for (path, entry) in entries(rows, tree) {
                 let reads = |token| {
                     let caller = Caller { token, tree: Some(of(tree)) };
-                    code(resolve(&At { rows, clock_ms: wall_ms }, caller, &path, WantedChunks::default()))
-                        .is_ok()
+                    code(resolve(
+                        &ClockedRows { rows, clock_ms: wall_ms },
+                        caller,
+                        &path,
+                        ChunkRange::default(),
+                    ))
+                    .is_ok()
                 };
                 let from =
-                    (0..).zip(&self.shares).find(|(share, _)| Some(share_id(*share)) == entry.came_by());
+                    (0..).zip(&self.shares).find(|(share, _)| Some(share_id(*share)) == entry.source_share());
                 let owner = of(from.map_or(tree, |(_, owner)| *owner));
                 // A tenant's own files do not count, nor do imports from a deleted tenant.
                 let counts = (tree != n || from.is_some()) && rows.contains_key(&keys::tenant(owner));
@@ -201,16 +207,16 @@ impl History<'_> {
             }
         }
         for (share, owner) in (0..).zip(self.shares.clone()) {
-            let (import, reference) = (ImportId::from_random(u128::MAX / 3), Hidden([share; 32]));
-            let wanted = ImportShared {
+            let (import, reference) = (ImportId::from_random(u128::MAX / 3), SecretHash([share; 32]));
+            let request = ImportShared {
                 import,
                 reference,
                 password: None,
                 target: "probe".to_owned(),
-                at_once: 1_000,
+                batch_size: 1_000,
             };
             let action =
-                Action::Sharing(Sharing { change: SharingChange::Import(wanted), idempotency: None });
+                Action::Sharing(Sharing { change: SharingChange::Import(request), idempotency: None });
             let command = ClientCommand { token: token(n), ..self.market.command(action) };
             let mut trial = rows.clone();
             let reply = Engine::apply(&mut trial, &[Proposal { wall_ms, op: Op::Client(command) }]).remove(0);
@@ -254,7 +260,7 @@ impl History<'_> {
 /// Runs one history, and returns the share types that occurred.
 fn run(seed: u64) -> BTreeSet<String> {
     let (mut engine, index) = database(seed % 3 == 2);
-    let (mut market, mut seen) = (Market::open(&mut engine, OUTSIDER), BTreeSet::new());
+    let (mut market, mut seen) = (MultiTenant::open(&mut engine, OUTSIDER), BTreeSet::new());
     for n in 1..=TENANTS {
         let ((token, principal), name) = (second_key(n), "second".to_owned());
         market
@@ -275,7 +281,7 @@ fn run(seed: u64) -> BTreeSet<String> {
             index.step(history.market.wall_ms);
             continue;
         }
-        while !matches!(history.market.op(Op::ClearTenants), Reply::Swept { done: 0, .. }) {}
+        while !matches!(history.market.op(Op::ClearTenants), Reply::Progress { done: 0, .. }) {}
         index.finish_jobs(history.market.wall_ms);
         seen.extend(history.check(&index));
     }
@@ -283,7 +289,7 @@ fn run(seed: u64) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_index_agrees_with_the_permission_model_in_random_histories() {
+fn index_matches_the_permission_model() {
     let seeds = 0..hay_simulated_disk::seed_count(12);
     let run = |seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
     let seen: BTreeSet<String> = seeds.flat_map(run).collect();

@@ -1,0 +1,63 @@
+//! The errors of opening a database, and the formatting of driver errors.
+
+use std::error::Error as _;
+
+use hay_common::ids::ClusterId;
+use tokio_postgres::Error;
+
+/// Why a metadata database cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The database is unreachable or returned an error.
+    #[error("cannot use the metadata database: {0}")]
+    Database(String),
+    /// A newer release has migrated the schema.
+    #[error(
+        "the database has schema version {found}, but this release supports up to {known}; upgrade this program"
+    )]
+    Newer {
+        /// The database's schema version.
+        found: i32,
+        /// The newest version that this release supports.
+        known: i32,
+    },
+    /// The database belongs to another cluster.
+    #[error("the database belongs to cluster {found}, not {predicted_keys}; specify another database")]
+    Foreign {
+        /// The cluster that owns the database.
+        found: ClusterId,
+        /// The expected cluster.
+        expected: ClusterId,
+    },
+    /// The metadata was moved to a filer's directory.
+    #[error(
+        "the database is inactive: its metadata was moved to a filer's directory; start the filer from that \
+         directory. If the directory is inactive too, the move was interrupted; repeat the `hay filer convert` \
+         command. If the directory is lost, `UPDATE cluster SET left_at = NULL` reactivates the database with its \
+         old contents"
+    )]
+    Inactive,
+    /// The filer at this address is using the database.
+    #[error("the database is in use by the filer at {0}; stop all filers first")]
+    InUse(String),
+    /// The database already holds metadata.
+    #[error("the database already contains metadata; specify an empty database")]
+    NotEmpty,
+    /// The database holds no metadata.
+    #[error("the database contains no filer metadata; specify another database")]
+    Empty,
+}
+
+impl From<Error> for OpenError {
+    fn from(error: Error) -> Self {
+        Self::Database(describe(&error))
+    }
+}
+
+/// Formats an error with its cause. The text contains no secret, because it omits the connection string.
+pub(super) fn describe(error: &Error) -> String {
+    match error.source() {
+        Some(source) => format!("{error}: {source}"),
+        None => error.to_string(),
+    }
+}

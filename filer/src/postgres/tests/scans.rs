@@ -1,0 +1,75 @@
+//! Compares SQL range scans with an in-memory map.
+
+use std::ops::Range;
+
+use hay_namespace::rows::{Order, Walk};
+use hay_namespace::schema::keys::Key;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+/// Returns a row's key, or a bound that is shorter or longer than one.
+fn bound(random: &mut StdRng, all: &[Key]) -> Key {
+    let mut key = all[random.random_range(0..all.len())].clone();
+    match random.random_range(0..6) {
+        0 => key.truncate(random.random_range(1..=key.len())),
+        1 => key.push(0),
+        2 => key = keys::under(key).end,
+        3 => {
+            key.truncate(random.random_range(1..=key.len().min(17)));
+            key = keys::under(key).end;
+        }
+        _ => {}
+    }
+    key
+}
+
+/// Returns the keys visited by a scan that continues, seeks and stops at random.
+fn walked(rows: &dyn Rows, range: &Range<Key>, order: Order, seed: u64, all: &[Key]) -> Vec<Key> {
+    let (mut random, mut seen) = (StdRng::seed_from_u64(seed), Vec::new());
+    let with_steps = seed.is_multiple_of(3);
+    rows.walk(range, order, &mut |key, _| {
+        seen.push(key.to_vec());
+        if !with_steps {
+            return Ok(Walk::Continue);
+        }
+        let to = bound(&mut random, all);
+        let is_ahead = if order == Order::Forward { to.as_slice() > key } else { to.as_slice() < key };
+        Ok(match random.random_range(0..30) {
+            0 => Walk::Stop,
+            1..15 if is_ahead => Walk::Seek(to),
+            _ => Walk::Continue,
+        })
+    })
+    .unwrap();
+    seen
+}
+
+#[test]
+fn range_scans_match_the_memory_engine() {
+    let mut memory = MemoryRows::new();
+    Engine::apply(&mut memory, &commands(120));
+    let other = Bootstrap {
+        tenant_name: "other".into(),
+        tenant: TenantId::from_random(u128::MAX),
+        root: hay_common::ids::EntryId::from_random(3),
+        principal: hay_common::ids::PrincipalId::from_random(4),
+        token: TokenHash([9; 32]),
+    };
+    let more = [Proposal { wall_ms: START_MS, op: Op::Bootstrap(other) }];
+    Engine::apply(&mut memory, &more);
+    let mut stored = TestEngine::new(RunMode { is_distributed: false, concurrent: true, batched: true });
+    commands(120).chunks(16).for_each(|batch| drop(stored.apply(batch)));
+    stored.apply(&more);
+    let all: Vec<Key> = memory.keys().cloned().collect();
+    let mut random = StdRng::seed_from_u64(7);
+    for seed in 0..hay_simulated_disk::seed_count(1_500) {
+        let (a, b) = (bound(&mut random, &all), bound(&mut random, &all));
+        let range = a.clone().min(b.clone())..a.max(b);
+        let order = if seed % 2 == 0 { Order::Forward } else { Order::Reverse };
+        let expected = walked(&memory, &range, order, seed, &all);
+        let found = view(&stored, |rows| walked(rows, &range, order, seed, &all));
+        assert!(found == expected, "{range:x?} {order:?} {seed}: {found:x?} for {expected:x?}");
+    }
+}

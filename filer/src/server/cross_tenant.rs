@@ -1,0 +1,46 @@
+//! Deduplication across tenants during uploads. See [`hay_namespace::cross_tenant`].
+
+use hay_common::error::Failure;
+use hay_namespace::command::{Caller, NewContent, Op};
+use hay_namespace::cross_tenant::{SINCE, contents_exist, references_existing_copy};
+
+use super::core::Core;
+use super::state_version::query_version;
+use crate::store::Effort;
+
+impl Core {
+    /// Wraps `op` so that it may use other tenants' contents, if the state-machine version allows it.
+    pub async fn allow_cross_tenant_dedup(&self, op: Op) -> Result<Op, Failure> {
+        match self.is_cross_tenant_dedup_active().await? {
+            true => Ok(Op::AcrossTenants(Box::new(op))),
+            false => Ok(op),
+        }
+    }
+
+    /// Returns true if cross-tenant deduplication is enabled and applies to `op`.
+    pub fn may_reuse_other_tenants(&self, op: &Op) -> bool {
+        let applies = match op {
+            Op::Client(command) | Op::ClientIn { command, .. } => references_existing_copy(&command.action),
+            _ => false,
+        };
+        applies && self.dedup_across_tenants
+    }
+
+    /// Returns true if a put needs no bytes because another tenant has the content.
+    pub async fn other_tenant_has(
+        &self,
+        caller: Caller,
+        content: Option<NewContent>,
+    ) -> Result<bool, Failure> {
+        let Some(NewContent::Chunk(chunk_ref)) = content.filter(|_| self.dedup_across_tenants) else {
+            return Ok(false);
+        };
+        let hash = [chunk_ref.chunk.hash];
+        let found = self.reader.query(Effort::Small, move |rows| contents_exist(rows, caller, &hash)).await?;
+        Ok(found == [true])
+    }
+
+    async fn is_cross_tenant_dedup_active(&self) -> Result<bool, Failure> {
+        Ok(self.reader.query(Effort::Small, query_version(self.state_version)).await? >= SINCE)
+    }
+}

@@ -1,0 +1,295 @@
+//! Starts and stops a filer and its background jobs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use hay_common::error::Failure;
+use hay_common::limits::MIB;
+use hay_consensus::{Group, GroupConfig, GroupDeps, StateMachine};
+use hay_jobs::{Job, JobBoard};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+use super::audit::reads::record_queued_reads;
+use super::audit::state::AuditState;
+use super::backend::{Backend, Reader, Storage};
+use super::backup_export::remove_leftovers;
+use super::config::{FilerConfig, FilerDeps, FilerNetwork};
+use super::core::Core;
+use super::feed_waiters::FeedWaiters;
+use super::free_space::FreeSpaceReserve;
+use super::jobs::backup_exporter::BackupExporter;
+use super::jobs::charging::ChargingJob;
+use super::jobs::collector::{Collector, CollectorConfig};
+use super::jobs::denial_writer::DenialWriter;
+use super::jobs::drainer::Drainer;
+use super::jobs::feed_poller::FeedPoller;
+use super::jobs::free_space::FreeSpaceCheck;
+use super::jobs::manifest_dedup::ManifestDedup;
+use super::jobs::merger::Merger;
+use super::jobs::packer::{Packer, PackerConfig};
+use super::jobs::rename_mover::RenameMover;
+use super::jobs::ticker::Ticker;
+use super::staging::Staging;
+use super::state_version::query_version;
+use super::tenant_locks::TenantLocks;
+use super::volume_clients::ReadReplicas;
+use crate::postgres::{Address, OpenError, Postgres, SharedContentJob};
+use crate::store::{self, Effort, OpenStoreError, mark_in_postgres};
+
+/// Why a filer failed to start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The local store could not be opened.
+    #[error("cannot open the filer's metadata")]
+    Store(#[from] OpenStoreError),
+    /// The Raft group could not be started.
+    #[error("cannot start the filer's Raft group")]
+    Consensus(#[from] hay_consensus::StartError),
+    /// The database could not be opened.
+    #[error(transparent)]
+    Postgres(#[from] OpenError),
+    /// The metadata is unreadable or has a newer state-machine version.
+    #[error("the filer cannot use its metadata: {0}")]
+    Metadata(Failure),
+    /// The thread that opens the metadata panicked or was cancelled.
+    #[error("opening the filer's metadata was aborted: {0}")]
+    Interrupted(String),
+}
+
+/// A running filer. It implements the gRPC `Filer` trait (see `grpc`).
+pub struct Filer {
+    pub(crate) core: Arc<Core>,
+    pub(crate) config: FilerConfig,
+    pub(crate) jobs: JobBoard,
+    stop: watch::Sender<bool>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Filer {
+    /// Starts a single filer: opens or creates its directory, then starts its Raft group and background jobs.
+    pub fn start(config: FilerConfig, deps: FilerDeps) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        // Boxing compiles the future once in this crate, instead of in every program that starts a filer.
+        Box::pin(Self::open(config, deps, None))
+    }
+
+    /// Starts a filer that other filers can reach. Without peers, a new filer bootstraps a group of one and
+    /// returns once it is the leader. With peers it returns immediately, and finds them after
+    /// [`Filer::group`] is added to the process's [`hay_consensus::RaftEndpoint`]. A formerly single filer
+    /// becomes an ordinary member that others can join.
+    pub fn join(
+        config: FilerConfig,
+        deps: FilerDeps,
+        network: FilerNetwork,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        Box::pin(Self::open(config, deps, Some(network)))
+    }
+
+    async fn open(
+        config: FilerConfig,
+        deps: FilerDeps,
+        network: Option<FilerNetwork>,
+    ) -> Result<Arc<Self>, StartError> {
+        let (machine, reader) = {
+            let (dir, disk) = (config.dir.clone(), deps.disk.clone());
+            let cache_bytes = config.cache_size_mb.max(1) * MIB;
+            let mode = config.path_index_mode;
+            tokio::task::spawn_blocking(move || store::open(&dir, mode, cache_bytes, disk))
+                .await
+                .map_err(|error| StartError::Interrupted(error.to_string()))??
+        };
+        let version = reader.query(Effort::Small, query_version(config.state_version)).await;
+        version.map_err(StartError::Metadata)?;
+        let machine = machine.with_supported_version(config.state_version);
+        let group = start_group(&config, &deps, network, Box::new(machine)).await?;
+        Self::with_backend(config, deps, Backend::Raft(group), Storage::Store(reader)).await
+    }
+
+    /// Starts a filer whose metadata is in PostgreSQL. It stores no metadata itself and belongs to no Raft
+    /// group. Any number of filers can share the database.
+    pub fn on_postgres(
+        config: FilerConfig,
+        deps: FilerDeps,
+        database: Address,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        Box::pin(async move {
+            let (dir, disk) = (config.dir.clone(), deps.disk.clone());
+            let marked = tokio::task::spawn_blocking(move || mark_in_postgres(&dir, disk.as_ref())).await;
+            marked.map_err(|error| StartError::Interrupted(error.to_string()))??;
+            let sources = (deps.clock.clone(), deps.random.clone());
+            let postgres =
+                Postgres::open(&database, config.cluster, config.durability, &config.address, sources)
+                    .await?;
+            postgres.set_supported_version(config.state_version);
+            let version = postgres.query(query_version(config.state_version)).await;
+            version.map_err(StartError::Metadata)?;
+            // The metadata does not grow on the local disk, so no reserve is needed.
+            let config = FilerConfig { free_space_reserve_bytes: 0, ..config };
+            let backend = Backend::Postgres(postgres.clone());
+            let filer =
+                Self::with_backend(config, deps, backend, Storage::Postgres(postgres.clone())).await?;
+            filer.start_job(SharedContentJob::new(postgres.clone()));
+            filer.tasks.lock().push(tokio::spawn(postgres.maintain_lease(filer.stop.subscribe())));
+            Ok(filer)
+        })
+    }
+
+    async fn with_backend(
+        config: FilerConfig,
+        deps: FilerDeps,
+        backend: Backend,
+        rows: Storage,
+    ) -> Result<Arc<Self>, StartError> {
+        let FilerDeps { disk, clock, random } = deps;
+        if config.dedup_across_tenants {
+            tracing::warn!(
+                "cross-tenant deduplication is enabled; upload latency reveals which contents other tenants store"
+            );
+        }
+        let reserve = FreeSpaceReserve::new(disk, config.dir.clone(), config.free_space_reserve_bytes);
+        let core = Arc::new(Core {
+            backend,
+            reader: Reader { rows, clock: clock.clone() },
+            clock,
+            random,
+            reserve,
+            ticked: AtomicBool::new(false),
+            drain_wakeup: Notify::new(),
+            gc_status: Mutex::default(),
+            merge_status: Mutex::default(),
+            check_totals: Mutex::default(),
+            rename_wakeup: Notify::new(),
+            rename_locks: TenantLocks::default(),
+            state_version: config.state_version,
+            active_version_cache: AtomicU8::new(0),
+            changes_kept: config.changes_kept,
+            dedup_across_tenants: config.dedup_across_tenants,
+            audit_state: AuditState::new(config.audit_kept),
+            usage_kept: config.usage_kept,
+            feed_waiters: FeedWaiters::default(),
+            backup: Mutex::default(),
+            backup_wakeup: Notify::new(),
+            volume_clients: Mutex::default(),
+            staging: Staging::default(),
+        });
+        let (blocking_core, dir) = (core.clone(), config.dir.clone());
+        let prepare = move || {
+            remove_leftovers(&dir);
+            blocking_core.reserve.measure();
+        };
+        tokio::task::spawn_blocking(prepare)
+            .await
+            .map_err(|error| StartError::Interrupted(error.to_string()))?;
+        let (jobs, stop) = (JobBoard::new(core.clock.clone()), watch::Sender::new(false));
+        let filer = Arc::new(Self { core, config, jobs, stop, tasks: Mutex::default() });
+        filer.start_metadata_jobs();
+        Ok(filer)
+    }
+
+    /// Starts the background work that needs no volume servers.
+    fn start_metadata_jobs(&self) {
+        let core = || self.core.clone();
+        self.start_job(Ticker::new(core()));
+        self.start_job(Drainer::new(core()));
+        self.start_job(RenameMover::new(core()));
+        self.start_job(ManifestDedup::new(core()));
+        self.start_job(FeedPoller::new(core()));
+        self.start_job(DenialWriter::new(core()));
+        self.start_job(ChargingJob::new(core()));
+        self.start_job(BackupExporter::new(core(), self.config.dir.clone()));
+        self.start_job(FreeSpaceCheck::new(core()));
+        let (mut stop, recorder) = (self.stop.subscribe(), record_queued_reads(core()));
+        self.tasks.lock().push(tokio::spawn(async move {
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => {}
+                () = recorder => {}
+            }
+        }));
+    }
+
+    fn start_job(&self, job: impl Job) {
+        self.tasks.lock().push(tokio::spawn(self.jobs.run(job, self.stop.subscribe())));
+    }
+
+    /// Starts the garbage collector, which stops with the filer.
+    pub fn collect(&self, config: CollectorConfig) {
+        self.core.gc_status.lock().gc_grace = Some(config.gc_grace);
+        self.core.volume_clients.lock().needles = Some(config.needles.clone());
+        self.start_job(Collector::new(self.core.clone(), config));
+    }
+
+    /// Starts the deduplication job, with `interval` between scans. It stops with the filer.
+    pub fn merge(&self, replicas: Arc<dyn ReadReplicas>, interval: Duration) {
+        self.core.volume_clients.lock().replicas = Some(replicas.clone());
+        self.start_job(Merger::new(self.core.clone(), replicas, interval));
+    }
+
+    /// Starts the packer, which also enables staging while that is as durable as a volume. It stops with the
+    /// filer.
+    pub fn pack(&self, config: PackerConfig) {
+        self.start_job(Packer::new(self.core.clone(), config));
+    }
+
+    /// Returns the Raft group, for the peer endpoint and for membership changes. Returns `None` on
+    /// PostgreSQL.
+    pub fn group(&self) -> Option<&Group> {
+        match &self.core.backend {
+            Backend::Raft(group) => Some(group),
+            Backend::Postgres(_) => None,
+        }
+    }
+
+    /// Returns the leader's address, if known.
+    pub fn leader_address(&self) -> Option<String> {
+        self.core.backend.leader_address()
+    }
+
+    /// Waits until the Raft group has stopped for any reason. The filer can then no longer read or write.
+    pub async fn stopped(&self) {
+        self.core.backend.stopped().await;
+    }
+
+    /// Finishes the work in flight and stops the filer.
+    ///
+    /// # Errors
+    /// Returns `unavailable` if the log did not shut down cleanly. The filer has stopped regardless.
+    pub async fn shutdown(&self) -> Result<(), Failure> {
+        self.stop.send_replace(true);
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        for task in tasks {
+            if let Err(error) = task.await {
+                tracing::warn!(%error, "background task panicked");
+            }
+        }
+        self.core.flush_denials_at_shutdown().await;
+        self.core.backend.shutdown().await
+    }
+}
+
+async fn start_group(
+    config: &FilerConfig,
+    deps: &FilerDeps,
+    network: Option<FilerNetwork>,
+    machine: Box<dyn StateMachine>,
+) -> Result<Group, hay_consensus::StartError> {
+    let dir = config.dir.join("raft");
+    let configure = |group: GroupConfig| GroupConfig {
+        bootstrap_check: config.bootstrap_check.clone(),
+        durability: config.durability,
+        segment_bytes: config.log_segment_bytes,
+        state_version: config.state_version,
+        snapshot_every_entries: config.snapshot_every_entries,
+        ..group
+    };
+    let Some(FilerNetwork { peers, transport }) = network else {
+        let sole = GroupConfig::standalone("filer", dir, config.cluster);
+        let sole = GroupConfig { member: Some(config.member), address: config.address.clone(), ..sole };
+        return Group::start(configure(sole), machine, deps.disk.clone()).await;
+    };
+    let member = GroupConfig::member_of("filer", dir, config.cluster, &config.address, &peers);
+    let FilerDeps { disk, clock, random } = deps.clone();
+    Group::open(configure(member), machine, GroupDeps { disk, random, clock, transport }).await
+}

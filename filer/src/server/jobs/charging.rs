@@ -1,0 +1,46 @@
+//! Runs metering and charging on the leader. See [`crate::server::charging`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_common::error::Failure;
+use hay_jobs::{Job, Next, Progress};
+
+use super::leadership::{Leadership, STANDBY, standby_if_deposed};
+use crate::limits::USAGE_POLL_INTERVAL;
+use crate::server::charging::MeteredUpTo;
+use crate::server::core::Core;
+
+pub(in crate::server) struct ChargingJob {
+    core: Arc<Core>,
+    leadership: Leadership,
+    metered: MeteredUpTo,
+}
+
+impl ChargingJob {
+    pub fn new(core: Arc<Core>) -> Self {
+        Self { leadership: Leadership::watch(&core), core, metered: None }
+    }
+}
+
+impl Job for ChargingJob {
+    const NAME: &'static str = "charging";
+    type Error = Failure;
+
+    async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
+        if !self.leadership.is_leader() {
+            self.metered = None;
+            return Ok(STANDBY);
+        }
+        let result = self.core.update_accounts(&mut self.metered, progress).await;
+        standby_if_deposed(result.map(|()| Next::Idle(USAGE_POLL_INTERVAL)), USAGE_POLL_INTERVAL)
+    }
+
+    async fn wakeup(&mut self) {
+        self.leadership.changed().await;
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        USAGE_POLL_INTERVAL
+    }
+}

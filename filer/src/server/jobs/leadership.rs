@@ -1,0 +1,43 @@
+//! Support for jobs that run only on the leader.
+
+use std::time::Duration;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_jobs::Next;
+use tokio::sync::watch;
+
+use crate::server::core::Core;
+
+/// Suspends a job until its wakeup, which must include [`Leadership::changed`].
+pub(super) const STANDBY: Next = Next::Standby(Duration::MAX);
+/// Delay before a job retries after a failure, unless it has a delay of its own.
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Tracks whether this filer is the leader.
+pub(super) struct Leadership(watch::Receiver<Option<u64>>);
+
+impl Leadership {
+    pub fn watch(core: &Core) -> Self {
+        Self(core.backend.leading())
+    }
+
+    pub fn is_leader(&mut self) -> bool {
+        self.0.borrow_and_update().is_some()
+    }
+
+    /// Waits until leadership was gained or lost since the last call of [`Leadership::is_leader`].
+    pub async fn changed(&mut self) {
+        if self.0.changed().await.is_err() {
+            // The backend has stopped, so nothing changes any more.
+            std::future::pending().await
+        }
+    }
+}
+
+/// Turns a `not_leader` failure into a standby for `delay`, because a change of leader is normal.
+pub(super) fn standby_if_deposed(result: Result<Next, Failure>, delay: Duration) -> Result<Next, Failure> {
+    match result {
+        Err(failure) if failure.code == ErrorCode::NotLeader => Ok(Next::Standby(delay)),
+        other => other,
+    }
+}

@@ -1,0 +1,303 @@
+//! Deduplicates the copies that several tenants have uploaded of one content. It compares their bytes on every
+//! replica and keeps one copy. Only the leader runs it, at a throttled rate.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_client::filer::Merging;
+use hay_client::master::{VolumeInfo, VolumeMember};
+use hay_client::volume::NeedleRange;
+use hay_common::codec::Decoder;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_common::tiers::Tier;
+use hay_jobs::{Job, Next, Progress};
+use hay_namespace::apply::Refusal;
+use hay_namespace::command::{Merge, Op, Reply};
+use hay_namespace::merge::{Duplicates, duplicates};
+use hay_namespace::rows::Rows;
+use sha2::{Digest, Sha256};
+
+use super::leadership::standby_if_deposed;
+use super::merge_backoff::MergeBackoff;
+use crate::limits::{
+    MERGE_HOLDERS_MAX, MERGE_INTERVAL_WHEN_FULL, MERGE_SCAN_COPIES_MAX, MERGE_THROTTLE_FACTOR,
+};
+use crate::server::core::{Core, unexpected_reply};
+use crate::server::volume_clients::ReadReplicas;
+use crate::store::Effort;
+
+pub(in crate::server) struct Merger {
+    core: Arc<Core>,
+    replicas: Arc<dyn ReadReplicas>,
+    interval: Duration,
+    backoff: MergeBackoff,
+    /// The first scan starts one interval after startup.
+    is_first_run: bool,
+}
+
+impl Merger {
+    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, interval: Duration) -> Self {
+        Self { core, replicas, interval, backoff: MergeBackoff::default(), is_first_run: true }
+    }
+
+    /// Returns the delay before the next scan.
+    fn delay(&self) -> Duration {
+        if self.backoff.is_full() { MERGE_INTERVAL_WHEN_FULL } else { self.interval }
+    }
+}
+
+impl Job for Merger {
+    const NAME: &'static str = "copy-dedup";
+    type Error = Failure;
+
+    async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
+        if std::mem::take(&mut self.is_first_run) {
+            return Ok(Next::Idle(self.delay()));
+        }
+        let core = &self.core;
+        if !core.backend.status().leading {
+            return Ok(Next::Standby(self.delay()));
+        }
+        update_status(core, |merging| (merging.running, merging.looked) = (true, 0));
+        let result = merge_all(core, self.replicas.as_ref(), &mut self.backoff, progress).await;
+        update_status(core, |merging| {
+            merging.running = false;
+            merging.ended_ms = result.is_ok().then(|| core.clock.wall_ms()).or(merging.ended_ms);
+            merging.problem =
+                result.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
+        });
+        if let Ok(merged @ 1..) = result {
+            tracing::info!(merged, "duplicate copies merged");
+        }
+        standby_if_deposed(result.map(|_| Next::Idle(self.delay())), self.delay())
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        self.delay()
+    }
+}
+
+/// Updates the job's status and metrics.
+fn update_status(core: &Core, change: impl FnOnce(&mut Merging)) {
+    let mut merging = core.merge_status.lock();
+    change(&mut merging);
+    metrics::gauge!("hay_filer_merger_running").set(u8::from(merging.running));
+    metrics::gauge!("hay_filer_merger_looked").set(merging.looked as f64);
+    metrics::counter!("hay_filer_copies_merged_total").absolute(merging.joined);
+    metrics::counter!("hay_filer_merged_bytes_total").absolute(merging.joined_bytes);
+}
+
+/// Scans all copies once and returns how many were replaced. Contents whose `backoff` has not ended are
+/// skipped.
+pub(in crate::server) async fn merge_all(
+    core: &Core,
+    replicas: &dyn ReadReplicas,
+    backoff: &mut MergeBackoff,
+    progress: &Progress,
+) -> Result<u64, Failure> {
+    backoff.prune(core.clock.monotonic());
+    // A single tenant has only one copy of each content.
+    if core.totals().await?.tenants.len() < 2 {
+        return Ok(0);
+    }
+    let (mut from, mut merged) = (None, 0);
+    loop {
+        let started = core.clock.monotonic();
+        let cursor = from.take();
+        let query = move |rows: &dyn Rows| {
+            duplicates(rows, cursor.clone(), MERGE_SCAN_COPIES_MAX).map_err(Refusal::from)
+        };
+        let page = core.reader.query(Effort::Large, query).await?;
+        let mut rescan_from = None;
+        if let Some(found) = page.found.filter(|found| backoff.is_due(found, started)) {
+            let replaced = merge_duplicates(core, replicas, &found).await?;
+            match replaced {
+                0 => backoff.record_failure(&found, started),
+                _ => rescan_from = found.rescan_from(),
+            }
+            merged += replaced;
+        }
+        if rescan_from.is_none() {
+            update_status(core, |merging| merging.looked += page.scanned as u64);
+        }
+        from = rescan_from.or(page.next);
+        if from.is_none() {
+            return Ok(merged);
+        }
+        progress.throttle(core.clock.monotonic().saturating_sub(started) * MERGE_THROTTLE_FACTOR).await;
+    }
+}
+
+/// A copy and its volume.
+struct LocatedCopy {
+    copy: Copy,
+    volume: VolumeInfo,
+}
+
+/// Merges the copies within each group that has the same encryption, or none.
+async fn merge_duplicates(
+    core: &Core,
+    replicas: &dyn ReadReplicas,
+    found: &Duplicates,
+) -> Result<u64, Failure> {
+    let (mut merged, mut remaining) = (0, found.copies.clone());
+    while let Some(seal) = remaining.first().map(|copy| copy.codec.seal()) {
+        let (same, others) = remaining.into_iter().partition(|copy| copy.codec.seal() == seal);
+        merged += merge_group(core, replicas, found.chunk, same).await?;
+        remaining = others;
+    }
+    Ok(merged)
+}
+
+/// Picks the best copy that is intact on all its replicas, and merges into it the copies whose storage is no
+/// better.
+async fn merge_group(
+    core: &Core,
+    replicas: &dyn ReadReplicas,
+    chunk: Chunk,
+    copies: Vec<Copy>,
+) -> Result<u64, Failure> {
+    if copies.len() < 2 {
+        return Ok(0);
+    }
+    let mut located = Vec::with_capacity(copies.len());
+    for copy in copies {
+        let Location::Volume { volume, .. } = copy.location else { continue };
+        // Skip a copy whose volume cannot be looked up.
+        if let Ok(volume) = replicas.volume(volume).await {
+            located.push(LocatedCopy { copy, volume });
+        }
+    }
+    located.sort_by_key(|LocatedCopy { copy, volume }| {
+        (Reverse((volume.members.len(), tier_rank(volume))), copy.id)
+    });
+    let mut best = None;
+    for (index, candidate) in located.iter().enumerate() {
+        if let Some(content) = read_if_intact(replicas, chunk, candidate).await {
+            best = Some((index, content));
+            break;
+        }
+    }
+    let Some((index, content)) = best else { return Ok(0) };
+    let winner = located.remove(index);
+    let mut merged = 0;
+    for loser in located.iter().filter(|loser| is_stored_as_well(&winner.volume, &loser.volume)) {
+        if is_replaceable(replicas, chunk, &content, loser).await {
+            merged += replace_copy(core, chunk, &winner.copy, &loser.copy).await?;
+        }
+    }
+    Ok(merged)
+}
+
+/// Returns true if `winner` is in the same collection as `loser`, with at least as many replicas and an equal
+/// or faster tier.
+fn is_stored_as_well(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
+    winner.members.len() >= loser.members.len()
+        && tier_rank(winner) >= tier_rank(loser)
+        && winner.collection == loser.collection
+}
+
+/// Orders volumes from the slowest tier to the fastest. An unknown tier counts as the slowest.
+fn tier_rank(volume: &VolumeInfo) -> Option<Reverse<Tier>> {
+    Tier::of_label(&volume.tier).map(Reverse)
+}
+
+/// Returns a copy's content if every replica holds it intact.
+async fn read_if_intact(replicas: &dyn ReadReplicas, chunk: Chunk, located: &LocatedCopy) -> Option<Bytes> {
+    let is_healthy = |member: &VolumeMember| member.alive && !member.filling && !member.completing;
+    if located.copy.state != CopyState::Live || !located.volume.members.iter().all(is_healthy) {
+        return None;
+    }
+    let mut content: Option<Bytes> = None;
+    for member in &located.volume.members {
+        let read = read(replicas, chunk, &located.copy, &member.address).await.ok()?;
+        match &content {
+            Some(content) if *content != read => return None,
+            Some(_) => {}
+            None => content = Some(read),
+        }
+    }
+    let content = content?;
+    // Only gateways can decrypt, so the hash cannot be checked. Each server has verified its own checksums.
+    let is_encrypted = located.copy.codec.seal().is_some();
+    (is_encrypted || hash(content.clone()).await? == chunk.hash.0).then_some(content)
+}
+
+/// Returns true if replacing `loser` with `content` loses no data. That includes an unencrypted copy that is
+/// corrupt on every replica.
+async fn is_replaceable(
+    replicas: &dyn ReadReplicas,
+    chunk: Chunk,
+    content: &Bytes,
+    loser: &LocatedCopy,
+) -> bool {
+    let (is_encrypted, mut is_same) = (loser.copy.codec.seal().is_some(), false);
+    for member in loser.volume.members.iter().filter(|member| member.alive) {
+        let Ok(read) = read(replicas, chunk, &loser.copy, &member.address).await else { continue };
+        is_same |= read == *content;
+        if read != *content && is_encrypted {
+            return false;
+        }
+        if read != *content && hash(read).await == Some(chunk.hash.0) {
+            tracing::error!(hash = %chunk.hash, "SHA-256 collision; copies not merged");
+            return false;
+        }
+    }
+    // The hash cannot show which encrypted copy is correct, so at least one replica must match exactly.
+    is_same || !is_encrypted
+}
+
+async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Result<u64, Failure> {
+    let merge = Merge { hash: chunk.hash, winner: winner.id, loser: loser.id, max: MERGE_HOLDERS_MAX };
+    let mut tenants = 0;
+    loop {
+        let Reply::Progress { done, more } = core.propose(Op::Merge(merge)).await? else {
+            return Err(unexpected_reply());
+        };
+        tenants += done;
+        if !more || done == 0 {
+            break;
+        }
+    }
+    if tenants > 0 {
+        update_status(core, |merging| {
+            merging.joined += 1;
+            merging.joined_bytes += u64::from(loser.stored_bytes);
+        });
+    }
+    Ok(u64::from(tenants > 0))
+}
+
+/// Reads a copy from one server and decompresses it. An encrypted copy is returned as stored.
+async fn read(
+    replicas: &dyn ReadReplicas,
+    chunk: Chunk,
+    copy: &Copy,
+    address: &str,
+) -> Result<Bytes, Failure> {
+    let Location::Volume { volume, cookie } = copy.location else {
+        return Err(Failure::new(ErrorCode::Internal, "the copy is not stored in a volume"));
+    };
+    let key = copy.codec.needle_key(&chunk.hash);
+    let range = NeedleRange { volume, key, cookie, offset: 0, length: copy.stored_bytes };
+    let data = replicas.read(address, range).await?;
+    match copy.codec {
+        Codec::PLAIN if data.len() == chunk.size as usize => Ok(data),
+        Codec::ZSTD => {
+            let decode = move || Decoder::default().whole(&data, chunk.size);
+            let decoded = tokio::task::spawn_blocking(decode).await;
+            let decoded =
+                decoded.map_err(|_| Failure::new(ErrorCode::Internal, "decompression was aborted"))?;
+            decoded.map(Bytes::from).map_err(|error| Failure::new(ErrorCode::Corrupt, error.to_string()))
+        }
+        codec if codec.seal().is_some() && data.len() == copy.stored_bytes as usize => Ok(data),
+        _ => Err(Failure::new(ErrorCode::Corrupt, "the copy has an unexpected size or codec")),
+    }
+}
+
+async fn hash(content: Bytes) -> Option<[u8; 32]> {
+    tokio::task::spawn_blocking(move || Sha256::digest(&content).into()).await.ok()
+}

@@ -1,0 +1,16 @@
+//! The filer's background jobs. Each implements [`hay_jobs::Job`] and appears in `hay job list`.
+
+pub(super) mod backup_exporter;
+pub(super) mod charging;
+pub(super) mod collector;
+pub(super) mod denial_writer;
+pub(super) mod drainer;
+pub(super) mod feed_poller;
+pub(super) mod free_space;
+mod leadership;
+pub(super) mod manifest_dedup;
+pub(super) mod merge_backoff;
+pub(super) mod merger;
+pub(super) mod packer;
+pub(super) mod rename_mover;
+pub(super) mod ticker;

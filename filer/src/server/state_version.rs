@@ -1,0 +1,66 @@
+//! Raises the state-machine version through the log once all filers support it (docs/design/metadata.md).
+
+use std::sync::atomic::Ordering;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_namespace::apply::{OpResult, Refusal, active_version};
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::rows::Rows;
+
+use super::core::{Core, unexpected_reply};
+use crate::store::Effort;
+
+/// Returns a query for the active version, for a filer that supports versions up to `supported`.
+pub(super) fn query_version(supported: u8) -> impl Fn(&dyn Rows) -> OpResult<u8> + Send + 'static {
+    move |rows| active_version(rows, supported).map_err(Refusal::from)
+}
+
+impl Core {
+    /// Returns true if `version` is active. The version never decreases, so a positive result is cached.
+    pub async fn is_version_active(&self, version: u8) -> Result<bool, Failure> {
+        if self.active_version_cache.load(Ordering::Relaxed) >= version {
+            return Ok(true);
+        }
+        let active = self.reader.query(Effort::Small, query_version(self.state_version)).await?;
+        self.active_version_cache.fetch_max(active, Ordering::Relaxed);
+        Ok(active >= version)
+    }
+
+    /// Activates the highest version that all filers support, and returns the active version.
+    ///
+    /// # Errors
+    /// Fails if a filer has not reported its version, or if this filer is not the leader.
+    pub async fn raise_version(&self) -> Result<u8, Failure> {
+        let active = self.reader.query(Effort::Small, query_version(self.state_version)).await?;
+        if active >= self.state_version {
+            return Ok(active);
+        }
+        let version = self.backend.min_state_version().await?.min(self.state_version);
+        if version <= active {
+            return Ok(active);
+        }
+        let Reply::Progress { .. } = self.propose(Op::ActivateVersion { version }).await? else {
+            return Err(unexpected_reply());
+        };
+        tracing::info!(version, before = active, "state-machine version raised");
+        Ok(version)
+    }
+
+    /// Requires `version` to be active, because older filers would not understand the command.
+    ///
+    /// # Errors
+    /// Returns `overloaded` while an older filer may still be running.
+    pub async fn require_version(&self, version: u8) -> Result<(), Failure> {
+        if self.reader.query(Effort::Small, query_version(self.state_version)).await? >= version {
+            return Ok(());
+        }
+        // The first read may have been stale. Confirm leadership and read again.
+        self.backend.read_barrier().await?;
+        if self.reader.query(Effort::Small, query_version(self.state_version)).await? >= version {
+            return Ok(());
+        }
+        let text =
+            "this operation requires all filers to run the current release; retry after upgrading them";
+        Err(Failure::new(ErrorCode::Overloaded, text))
+    }
+}

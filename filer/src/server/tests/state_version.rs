@@ -1,0 +1,91 @@
+//! Tests with filers of an older and a newer release running together.
+
+use hay_consensus::memory_network::MemoryNetwork;
+use hay_namespace::schema::values::STATE_VERSION;
+use hay_real_postgres::Postgres as Server;
+
+use super::group::{ADDRESSES, eventually, join_as, leader};
+use super::*;
+
+/// The state-machine version of a hypothetical next release.
+const NEWER: u8 = STATE_VERSION + 1;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_is_raised_once_all_filers_support_it() {
+    let dirs: Vec<_> = ADDRESSES.iter().map(|_| tempfile::tempdir().unwrap()).collect();
+    let memory_network = MemoryNetwork::new(SeededRandom::shared(5));
+    let start = async |n: usize, state_version| {
+        let config =
+            FilerConfig { address: ADDRESSES[n].to_owned(), state_version, ..config(dirs[n].path()) };
+        join_as(config, &memory_network, &ADDRESSES, SeededRandom::shared(n as u64 + 30)).await
+    };
+    let mut filers = Vec::new();
+    for (n, version) in [NEWER, NEWER, STATE_VERSION].into_iter().enumerate() {
+        filers.push(start(n, version).await.unwrap());
+    }
+    let leader_index = leader(&filers).await;
+    assert_eq!(
+        filers[leader_index].core.raise_version().await,
+        Ok(STATE_VERSION),
+        "one filer runs the older release"
+    );
+    // The version is also not raised while a member is unreachable.
+    memory_network.detach(ADDRESSES[2]);
+    filers.remove(2).shutdown().await.unwrap();
+    let leader_index = leader(&filers).await;
+    let waits = filers[leader_index].core.raise_version().await.unwrap_err();
+    assert!(waits.message.contains(ADDRESSES[2]), "{waits}");
+
+    filers.push(start(2, NEWER).await.unwrap());
+    for filer in &filers {
+        // The leader raises the version, and the followers apply that command.
+        eventually("every filer activates the new version", async || {
+            filer.core.raise_version().await.ok().filter(|v| *v == NEWER)
+        })
+        .await;
+    }
+
+    // Start the older release on metadata written by the newer one.
+    memory_network.detach(ADDRESSES[2]);
+    filers.remove(2).shutdown().await.unwrap();
+    let refusal = match start(2, STATE_VERSION).await {
+        Err(refused) => refused.to_string(),
+        // If the engine had not yet persisted the new version, the filer stops during log replay.
+        Ok(filer) => eventually("the older filer stops", async || filer.group_status().stopped).await,
+    };
+    assert!(refusal.contains("use the newer program"), "{refusal}");
+    for filer in filers {
+        filer.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_on_postgres_waits_for_the_oldest_filer() {
+    let (dirs, database) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Server::shared().database());
+    let database = Address::parse(&database, None).unwrap();
+    let start = async |n: usize, state_version| {
+        let random = SeededRandom::shared(n as u64 + 40);
+        let deps = FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random };
+        let config = FilerConfig { state_version, ..config(dirs[n].path()) };
+        Filer::on_postgres(config, deps, database.clone()).await
+    };
+    let old = start(0, STATE_VERSION).await.unwrap();
+    eventually("the older filer is ready", async || old.ready().ok()).await;
+    let new = start(1, NEWER).await.unwrap();
+    eventually("the newer filer sees the older one", async || {
+        (new.group_status().members.len() == 2).then_some(())
+    })
+    .await;
+    eventually("the common version is active", async || {
+        new.core.raise_version().await.ok().filter(|version| *version == STATE_VERSION)
+    })
+    .await;
+    old.shutdown().await.unwrap();
+    eventually("the newer version is active", async || {
+        new.core.raise_version().await.ok().filter(|v| *v == NEWER)
+    })
+    .await;
+    let refused = start(0, STATE_VERSION).await.err().unwrap().to_string();
+    assert!(refused.contains("use the newer program"), "{refused}");
+    new.shutdown().await.unwrap();
+}

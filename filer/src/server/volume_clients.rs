@@ -1,0 +1,115 @@
+//! The interfaces through which background jobs and consistency checks reach the volume servers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use hay_client::Remover;
+use hay_client::master::VolumeInfo;
+use hay_client::replicas::{ListCursor, ListedPage};
+use hay_client::volume::NeedleRange;
+use hay_client::writer::{BatchItem, Stored};
+use hay_common::error::Failure;
+use hay_common::ids::{Cookie, NeedleKey, VolumeId};
+
+/// Clients for the volume servers.
+#[derive(Clone, Default)]
+pub(crate) struct VolumeClients {
+    pub needles: Option<Arc<dyn RemoveNeedles>>,
+    pub replicas: Option<Arc<dyn ReadReplicas>>,
+}
+
+/// One result per needle, in order. `Ok` means that no replica has the needle any more.
+pub type Removed = Vec<Result<(), Failure>>;
+
+/// Deletes needles from volume servers.
+pub trait RemoveNeedles: Send + Sync {
+    /// Deletes needles of one volume on all its replicas. Idempotent.
+    ///
+    /// # Errors
+    /// Returns a failure that affects the entire batch.
+    fn remove<'a>(
+        &'a self,
+        volume: VolumeId,
+        names: &'a [(NeedleKey, Cookie)],
+    ) -> BoxFuture<'a, Result<Removed, Failure>>;
+}
+
+impl RemoveNeedles for Remover {
+    fn remove<'a>(
+        &'a self,
+        volume: VolumeId,
+        names: &'a [(NeedleKey, Cookie)],
+    ) -> BoxFuture<'a, Result<Removed, Failure>> {
+        Box::pin(Remover::remove(self, volume, names))
+    }
+}
+
+/// Reads needles from individual replicas.
+pub trait ReadReplicas: Send + Sync {
+    /// Returns a volume's members, as confirmed by a quorum of the masters.
+    ///
+    /// # Errors
+    /// Fails if the volume does not exist or the masters are unavailable.
+    fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>>;
+
+    /// Reads a needle's data from the server at `address`.
+    fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>>;
+
+    /// Lists the next needles of a sealed volume on the server at `address`. Restarts from the first needle
+    /// if the volume file was replaced.
+    fn list<'a>(
+        &'a self,
+        address: &'a str,
+        volume: VolumeId,
+        from: Option<ListCursor>,
+    ) -> BoxFuture<'a, Result<ListedPage, Failure>>;
+}
+
+impl ReadReplicas for hay_client::ReplicaReader {
+    fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>> {
+        Box::pin(hay_client::ReplicaReader::volume(self, id))
+    }
+
+    fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
+        Box::pin(hay_client::ReplicaReader::read(self, address, needle))
+    }
+
+    fn list<'a>(
+        &'a self,
+        address: &'a str,
+        volume: VolumeId,
+        from: Option<ListCursor>,
+    ) -> BoxFuture<'a, Result<ListedPage, Failure>> {
+        Box::pin(hay_client::ReplicaReader::list(self, address, volume, from))
+    }
+}
+
+/// Stores needles in volumes.
+pub trait StoreNeedles: Send + Sync {
+    /// Returns the number of replicas that a small content would get now.
+    ///
+    /// # Errors
+    /// Fails if the masters offer no writable volume.
+    fn replicas(&self) -> BoxFuture<'_, Result<usize, Failure>>;
+
+    /// Stores small contents and returns the location of each, in order.
+    ///
+    /// # Errors
+    /// Returns a failure that affects the entire batch.
+    fn store(&self, contents: Vec<BatchItem>)
+    -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>>;
+}
+
+impl StoreNeedles for hay_client::Writer {
+    fn replicas(&self) -> BoxFuture<'_, Result<usize, Failure>> {
+        Box::pin(hay_client::Writer::replicas(self))
+    }
+
+    fn store(
+        &self,
+        contents: Vec<BatchItem>,
+    ) -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>> {
+        Box::pin(self.store_batch(contents))
+    }
+}

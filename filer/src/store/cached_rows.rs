@@ -1,0 +1,419 @@
+//! The `Rows` views for queries and commands, which put row caches in front of the engine.
+
+use std::cell::RefCell;
+use std::ops::Range;
+
+use hashbrown::HashMap;
+use hay_namespace::permissions::DecisionKey;
+use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+use hay_namespace::schema::keys::{self, Family, Key};
+
+use super::engine::{EngineView, ReadMode};
+use super::shared::View;
+use super::tuple_cache::{CachedRange, read_small_range, visit_cached};
+use crate::limits::HOT_ROWS_MAX;
+
+/// Maximum number of entry ranges whose last row is tracked. Every written row is compared with each of them.
+const RANGE_ENDS_MAX: usize = 16;
+
+/// A query's view of one snapshot, with the shared row cache.
+pub(super) struct SnapshotRows<'d> {
+    view: &'d View<'d>,
+    engine_view: EngineView<'d>,
+}
+
+impl<'d> SnapshotRows<'d> {
+    pub fn new(view: &'d View<'d>, read_mode: ReadMode) -> Self {
+        Self { view, engine_view: view.db.engine_view(read_mode) }
+    }
+
+    /// Creates a view without a snapshot. The cache is used and filled as usual, because no cached kind of
+    /// row changes while a cache token is valid.
+    pub fn without_snapshot(view: &'d View<'d>, read_mode: ReadMode) -> Self {
+        Self { view, engine_view: view.db.live_view(read_mode) }
+    }
+}
+
+impl SnapshotRows<'_> {
+    /// Reads a permission tuple or a row keyed by tenant name. Absence is cached too, because most tuple
+    /// lookups find nothing.
+    fn tuple(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        let View { cache, cache_token, .. } = self.view;
+        if let Some(value) = cache.tuple(*cache_token, key) {
+            return Ok(value);
+        }
+        let value = self.engine_view.get(key)?;
+        cache.insert_tuple(*cache_token, key, value.as_deref());
+        Ok(value)
+    }
+
+    /// Returns all tuples of one subject, if they are few enough to cache.
+    fn tuples(&self, range: &Range<Key>) -> Result<CachedRange, RowsError> {
+        let View { cache, cache_token, .. } = self.view;
+        if let Some(rows) = cache.tuples(*cache_token, range) {
+            return Ok(rows);
+        }
+        let rows = read_small_range(&self.engine_view, range)?;
+        cache.insert_tuples(*cache_token, range, rows.clone());
+        Ok(rows)
+    }
+}
+
+impl Rows for SnapshotRows<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        if keys::caches_absence(key) {
+            return self.tuple(key);
+        }
+        if !keys::is_cached_for_readers(key) {
+            return self.engine_view.get(key);
+        }
+        let View { cache, cache_token, .. } = self.view;
+        if let Some(value) = cache.get(*cache_token, key) {
+            return Ok(Some(value));
+        }
+        let value = self.engine_view.get(key)?;
+        if let Some(value) = &value {
+            cache.insert(*cache_token, key, value);
+        }
+        Ok(value)
+    }
+
+    fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
+        if order == Order::Forward
+            && keys::is_subject_range(range)
+            && let Some(rows) = self.tuples(range)?
+        {
+            return visit_cached(&rows, visit);
+        }
+        self.engine_view.walk(range, order, visit)
+    }
+
+    fn cached_decision(&self, decision_key: &DecisionKey) -> Option<bool> {
+        self.view.cache.sees(self.view.cache_token, decision_key)
+    }
+
+    fn cache_decision(&self, decision_key: DecisionKey, sees: bool) {
+        self.view.cache.insert_decision(self.view.cache_token, decision_key, sees);
+    }
+}
+
+/// The single writer's view of the latest rows, with a cache of those that most commands read.
+pub(super) struct WriterRows<'d> {
+    latest: EngineView<'d>,
+    hot: &'d HotRows,
+    /// Prefetched rows. They stay valid because nothing is written while this view exists.
+    prefetched: RefCell<HashMap<Key, Option<Vec<u8>>>>,
+}
+
+impl<'d> WriterRows<'d> {
+    pub fn new(latest: EngineView<'d>, hot: &'d HotRows) -> Self {
+        Self { latest, hot, prefetched: RefCell::default() }
+    }
+
+    fn stored(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        match self.prefetched.borrow().get(key) {
+            Some(value) => Ok(value.clone()),
+            None => self.latest.get(key),
+        }
+    }
+}
+
+impl Rows for WriterRows<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        if !keys::is_hot(key) {
+            return self.stored(key);
+        }
+        if let Some(known) = self.hot.get(key) {
+            return Ok(Some(known));
+        }
+        let value = self.stored(key)?;
+        if let Some(value) = &value {
+            self.hot.insert(key, value);
+        }
+        Ok(value)
+    }
+
+    fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
+        match (order, keys::queue(&range.start)) {
+            (Order::Forward, Some(queue)) => self.hot.fronts.walk(queue, &self.latest, range, visit),
+            (Order::Reverse, _) if range.start.first() == Some(&(Family::Entry as u8)) => {
+                self.hot.range_ends.walk(&self.latest, range, visit)
+            }
+            _ => self.latest.walk(range, order, visit),
+        }
+    }
+
+    fn prefetch(&self, mut keys: Vec<Key>) -> Result<(), RowsError> {
+        keys.retain(|key| !self.hot.has(key));
+        keys.sort_unstable();
+        keys.dedup();
+        if let Some(values) = self.latest.get_all(&keys)? {
+            self.prefetched.borrow_mut().extend(keys.into_iter().zip(values));
+        }
+        Ok(())
+    }
+}
+
+/// The writer's private row cache. It always matches the database, because there is no other writer.
+#[derive(Default)]
+pub(super) struct HotRows {
+    rows: RefCell<HashMap<Key, Vec<u8>>>,
+    fronts: QueueFronts,
+    range_ends: RangeEnds,
+}
+
+impl HotRows {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.rows.borrow().get(key).cloned()
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        keys::is_hot(key) && self.rows.borrow().contains_key(key)
+    }
+
+    fn insert(&self, key: &[u8], value: &[u8]) {
+        let mut rows = self.rows.borrow_mut();
+        if rows.len() >= HOT_ROWS_MAX {
+            // The few hot rows return immediately, so there is no need to track recency.
+            rows.clear();
+        }
+        rows.insert(key.to_vec(), value.to_vec());
+    }
+
+    /// Updates the cache after a change was written.
+    pub fn changed(&self, key: &[u8], value: Option<&[u8]>) {
+        if value.is_some() {
+            self.fronts.on_write(key);
+            self.range_ends.on_write(key);
+        }
+        if keys::is_hot(key) {
+            match value {
+                Some(value) => self.insert(key, value),
+                None => {
+                    self.rows.borrow_mut().remove(key);
+                }
+            }
+        }
+    }
+
+    /// Empties the cache, after the database was replaced or its state became uncertain.
+    pub fn clear(&self) {
+        self.rows.borrow_mut().clear();
+        self.fronts.0.borrow_mut().clear();
+        self.range_ends.0.borrow_mut().clear();
+    }
+}
+
+/// For each queue, a key before which the queue has no rows.
+///
+/// Rows are removed from the front of a queue, and the engine scans their tombstones until it compacts them.
+/// After a day of many uploads, a poll that finds nothing would scan millions. The single writer knows that
+/// those rows are gone and starts after them.
+#[derive(Default)]
+struct QueueFronts(RefCell<HashMap<u8, Key>>);
+
+impl QueueFronts {
+    /// Visits the rows of `range`, which starts in `queue`, and records the first row's key.
+    fn walk(
+        &self,
+        queue: u8,
+        rows: &dyn Rows,
+        range: &Range<Key>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), RowsError> {
+        let front = self.0.borrow().get(&queue).cloned().unwrap_or_else(|| vec![queue]);
+        let extends_past_queue = range.end.as_slice() > [queue.saturating_add(1)].as_slice();
+        if range.start > front || extends_past_queue {
+            // The range starts after the known front or extends past the queue, so the hint does not apply.
+            return rows.walk(range, Order::Forward, visit);
+        }
+        if front >= range.end {
+            return Ok(());
+        }
+        let (remaining, mut first) = (front..range.end.clone(), None);
+        let walked = rows.walk(&remaining, Order::Forward, &mut |key, value| {
+            first.get_or_insert_with(|| key.to_vec());
+            visit(key, value)
+        });
+        if let Some(front) = first.or(walked.is_ok().then_some(remaining.end)) {
+            self.0.borrow_mut().insert(queue, front);
+        }
+        walked
+    }
+
+    /// Moves the front back if a row was written before it.
+    fn on_write(&self, key: &[u8]) {
+        if let Some(queue) = keys::queue(key)
+            && let Some(front) = self.0.borrow_mut().get_mut(&queue)
+            && key < front.as_slice()
+        {
+            *front = key.to_vec();
+        }
+    }
+}
+
+/// For each range of entries, identified by its end, a key from which the rest of the range has no rows.
+///
+/// A batched removal deletes entries from last to first. Without this hint, each batch would scan the
+/// tombstones of all earlier batches, as at the front of a queue.
+#[derive(Default)]
+struct RangeEnds(RefCell<HashMap<Key, Key>>);
+
+impl RangeEnds {
+    /// Visits the rows of `range` in reverse and records the last row's position.
+    fn walk(&self, rows: &dyn Rows, range: &Range<Key>, visit: &mut Visit<'_>) -> Result<(), RowsError> {
+        let known = self.0.borrow().get(&range.end).cloned();
+        let is_known = known.is_some();
+        let remaining = range.start.clone()..known.unwrap_or_else(|| range.end.clone());
+        if remaining.start >= remaining.end {
+            return Ok(());
+        }
+        let (mut end_hint, mut stopped) = (None, false);
+        let walked = rows.walk(&remaining, Order::Reverse, &mut |key, value| {
+            end_hint.get_or_insert_with(|| [key, &[0]].concat());
+            let step = visit(key, value)?;
+            stopped = step == Walk::Stop;
+            Ok(step)
+        });
+        // A scan that finished the range in one call will not return, so it needs no hint.
+        if (stopped || is_known)
+            && let Some(end_hint) = end_hint.or(walked.is_ok().then_some(remaining.start))
+        {
+            let mut range_ends = self.0.borrow_mut();
+            if !is_known && range_ends.len() >= RANGE_ENDS_MAX {
+                // The ranges in use return after one scan.
+                range_ends.clear();
+            }
+            range_ends.insert(range.end.clone(), end_hint);
+        }
+        walked
+    }
+
+    /// Moves a hint forward if a row was written in its empty part.
+    fn on_write(&self, key: &[u8]) {
+        for (end, end_hint) in self.0.borrow_mut().iter_mut() {
+            if end_hint.as_slice() <= key && key < end.as_slice() {
+                *end_hint = [key, &[0]].concat();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::random::SeededRandom;
+    use hay_namespace::rows::MemoryRows;
+
+    use super::super::engine::{BlockCache, Changes, Database, PathIndexMode};
+    use super::*;
+
+    /// Prefetches cached, uncached and absent rows, out of order and with duplicates.
+    #[test]
+    fn prefetching_does_not_change_results() {
+        let key = |n: u8| match n % 3 {
+            0 => vec![Family::Usage as u8, n],
+            1 => [&[Family::Entry as u8; 17][..], &[n, b'/']].concat(),
+            _ => [&[Family::ContentRef as u8; 17][..], &[n]].concat(),
+        };
+        let value = |n: u8| n.is_multiple_of(2).then(|| vec![n; 40]);
+        for mode in PathIndexMode::ALL {
+            let dir = tempfile::tempdir().unwrap();
+            let db = Database::open(mode, dir.path(), &BlockCache::new(1 << 20)).unwrap();
+            let half = |from: u8| (from..from + 100).map(|n| (key(n), value(n))).collect::<Changes>();
+            db.write(&half(0)).unwrap();
+            db.flush().unwrap();
+            db.write(&half(100)).unwrap();
+            let hot = HotRows::default();
+            hot.changed(&key(0), value(0).as_deref());
+            let rows = WriterRows::new(db.latest(), &hot);
+            rows.prefetch((50..150).rev().chain([0, 60]).map(key).collect()).unwrap();
+            let prefetched = rows.prefetched.borrow().len();
+            assert_eq!(prefetched, if mode == PathIndexMode::RocksDb { 100 } else { 0 }, "{mode}");
+            for n in 0..200 {
+                assert_eq!(rows.get(&key(n)).unwrap(), value(n), "{mode}: {n}");
+            }
+        }
+    }
+
+    /// Returns the keys that a scan visits if it stops after `limit + 1` rows.
+    fn seen(limit: usize, walk: &dyn Fn(&mut Visit<'_>) -> Result<(), RowsError>) -> Vec<Key> {
+        let mut seen = Vec::new();
+        walk(&mut |key, _| {
+            seen.push(key.to_vec());
+            Ok(if seen.len() > limit { Walk::Stop } else { Walk::Continue })
+        })
+        .unwrap();
+        seen
+    }
+
+    /// Inserts and removes random rows, and scans random ranges.
+    #[test]
+    fn queue_front_hint_does_not_change_scans() {
+        let random = SeededRandom::shared(3);
+        let below = |max: u64| random.u64() % max;
+        let (queue, other) = (Family::DrainQueue as u8, Family::DeleteQueue as u8);
+        let (mut rows, hot) = (MemoryRows::new(), HotRows::default());
+        let (mut visited, mut skipped) = (0, 0);
+        for _ in 0..20_000 {
+            let key = vec![if below(4) == 0 { other } else { queue }, below(200) as u8];
+            match below(4) {
+                0 => {
+                    rows.insert(key.clone(), vec![1]);
+                    hot.changed(&key, Some(&[1]));
+                }
+                1 => {
+                    rows.remove(&key);
+                    hot.changed(&key, None);
+                }
+                _ => {
+                    let start = if below(3) == 0 { key.clone() } else { vec![key[0]] };
+                    let end = match below(6) {
+                        0 => vec![other + 1],
+                        1 | 2 => vec![key[0] + 1],
+                        _ => vec![key[0], below(200) as u8],
+                    };
+                    let (range, limit) = (start..end, below(5) as usize);
+                    let all = seen(limit, &|visit| rows.walk(&range, Order::Forward, visit));
+                    let hinted = seen(limit, &|visit| hot.fronts.walk(key[0], &rows, &range, visit));
+                    assert_eq!(hinted, all, "{range:?}");
+                    visited += all.len();
+                    skipped += usize::from(hot.fronts.0.borrow().get(&queue).is_some_and(|f| f.len() > 1));
+                }
+            }
+        }
+        assert!(visited > 1_000 && skipped > 1_000, "{visited} {skipped}");
+    }
+
+    /// The same for reverse scans, with nested ranges and more of them than are tracked.
+    #[test]
+    fn range_end_hint_does_not_change_scans() {
+        let random = SeededRandom::shared(4);
+        let below = |max: u64| random.u64() % max;
+        let key = |n: u64| vec![Family::Entry as u8, n as u8];
+        let (mut rows, hot) = (MemoryRows::new(), HotRows::default());
+        let (mut visited, mut skipped) = (0, 0);
+        for _ in 0..20_000 {
+            let at = key(below(200));
+            match below(4) {
+                0 => {
+                    rows.insert(at.clone(), vec![1]);
+                    hot.changed(&at, Some(&[1]));
+                }
+                1 => {
+                    rows.remove(&at);
+                    hot.changed(&at, None);
+                }
+                _ => {
+                    let (range, limit) = (at..key(10 * below(21)), below(5) as usize);
+                    let known = hot.range_ends.0.borrow().get(&range.end).cloned();
+                    skipped += usize::from(known.is_some_and(|end_hint| end_hint < range.end));
+                    let all = seen(limit, &|visit| rows.walk(&range, Order::Reverse, visit));
+                    let hinted = seen(limit, &|visit| hot.range_ends.walk(&rows, &range, visit));
+                    assert_eq!(hinted, all, "{range:?}");
+                    visited += all.len();
+                }
+            }
+        }
+        assert!(visited > 1_000 && skipped > 1_000, "{visited} {skipped}");
+    }
+}

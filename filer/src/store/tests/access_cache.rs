@@ -1,0 +1,140 @@
+//! Compares cached permission decisions with uncached checks.
+
+use hay_common::ids::EntryId;
+use hay_common::random::SeededRandom;
+use hay_namespace::model::multi_tenant::{MultiTenant, code, tenant_id, token};
+use hay_namespace::model::principal_suite::{
+    add, create, delete_principal, give_key, group, remove, set_role, user, user_token,
+};
+use hay_namespace::permissions::{Grantee, PermissionChange, SetPermission, identify};
+use hay_namespace::rows::ClockedRows;
+use hay_permissions::Relation;
+
+use super::*;
+
+const PATHS: [&str; 9] = ["", "a", "d/", "d/one", "d/sub/", "d/sub/two", "e/sub/two", "e/", "nowhere/x"];
+
+fn grantee(draw: u64) -> Grantee {
+    match draw % 6 {
+        0 => Grantee::Everybody,
+        1 | 2 => Grantee::Tenant { name: "t2".to_owned() },
+        3 => Grantee::Named(group("staff")),
+        _ => Grantee::Named(user("ann")),
+    }
+}
+
+/// Applies a random command that may change permissions.
+fn change(market: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
+    let path = PATHS[draw(PATHS.len() as u64) as usize].to_owned();
+    let permit = |path, change| {
+        Action::SetPermission(SetPermission { path, to: grantee(draw(6)), change, idempotency: None })
+    };
+    let _ = match draw(14) {
+        0..4 => {
+            let relation = [Relation::VIEWER, Relation::EDITOR, Relation::OWNER][draw(3) as usize];
+            let expires_ms = (draw(3) == 0).then_some(market.wall_ms + 2_000);
+            market.act(1, permit(path, PermissionChange::Grant { relation, expires_ms }))
+        }
+        4 | 5 => market.act(1, permit(path, PermissionChange::Revoke { relation: None })),
+        6 => {
+            let (from, to) = if draw(2) == 0 { ("d/", "e/") } else { ("e/", "d/") };
+            let (from, to, at_once) = (from.to_owned(), to.to_owned(), if draw(2) == 0 { 1 } else { 1_000 });
+            let directory_seed = u128::from(draw(u64::MAX)) << 40;
+            let (condition, idempotency) = (Condition::default(), None);
+            let rename = Rename {
+                from,
+                to,
+                replace: draw(2) == 0,
+                condition,
+                directory_seed,
+                batch_size: at_once,
+                idempotency,
+            };
+            market.act(1, Action::Rename(rename))
+        }
+        7 => {
+            market.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
+            Ok(Answer::Done)
+        }
+        8 => {
+            let delete = Delete { path, condition: Condition::default(), recursive: true, idempotency: None };
+            market.act(1, Action::Delete(delete))
+        }
+        9 => market.change_principals(TOKEN, add("staff", user("ann"))),
+        10 => market.change_principals(TOKEN, remove("staff", user("ann"))),
+        11 => market.change_principals(TOKEN, delete_principal(group("staff"))).and_then(|_| {
+            market.change_principals(TOKEN, create(50 + draw(200) as u8, "staff", PrincipalKind::Group))
+        }),
+        12 => market.change_principals(
+            TOKEN,
+            set_role("ann", if draw(2) == 0 { Role::Manager } else { Role::Member }),
+        ),
+        _ => market.administer(Change::SuspendTenant { tenant: tenant_id(1) }),
+    };
+    // Keep the tenant active and its files present most of the time.
+    if draw(3) > 0 {
+        let _ = market.administer(Change::ResumeTenant { tenant: tenant_id(1) });
+    }
+    for (path, content) in [("a", 1), ("d/one", 2), ("d/sub/two", 3)] {
+        if draw(3) == 0 {
+            let ids = u128::from(draw(u64::MAX)) << 50;
+            let file = put(path, with_copy(content, ids + 1));
+            let file = PutFile { entry_id: EntryId::from_random(ids + 2), directory_seed: ids + 3, ..file };
+            let _ = market.act(1, Action::PutFile(file));
+        }
+    }
+    market.wall_ms += draw(1_000);
+    market.op(Op::Tick);
+}
+
+#[test]
+fn cached_decisions_match_uncached_checks() {
+    let (mut known, mut refused) = (0, 0);
+    for seed in 0..4 {
+        let random = SeededRandom::shared(seed);
+        let draw = |below: u64| random.u64() % below;
+        let dir = tempfile::tempdir().unwrap();
+        let mut stored = TestStore::open(&dir.path().join("filer"));
+        let shared = stored.shared();
+        let mut market = MultiTenant::open(&mut stored, 2);
+        market.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
+        market.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
+        market.change_principals(TOKEN, create(2, "staff", PrincipalKind::Group)).unwrap();
+        for step in 0..80 {
+            change(&mut market, &draw);
+            let clock_ms = market.wall_ms;
+            for (reader, tree) in [(user_token(1), None), (token(2), Some(tenant_id(1))), (token(1), None)] {
+                let caller = Caller { token: reader, tree };
+                for path in PATHS {
+                    let query = |rows: &dyn Rows| {
+                        code(query::resolve(
+                            &ClockedRows { rows, clock_ms },
+                            caller,
+                            path,
+                            ChunkRange::default(),
+                        ))
+                    };
+                    // The first lookup fills the cache for the second.
+                    let [first, next] = [(); 2].map(|()| {
+                        let view = shared.view();
+                        let rows = SnapshotRows::new(&view, ReadMode::Disk);
+                        let visitor = identify(&rows, caller);
+                        let is_known = visitor.is_ok_and(|who| {
+                            who.restricted_home.is_some() && who.has_cached_access(&rows, path)
+                        });
+                        known += u32::from(is_known);
+                        query(&rows)
+                    });
+                    let bare = query(&shared.db().latest());
+                    refused += u32::from(bare.is_err());
+                    assert_eq!(
+                        (&first, &next),
+                        (&bare, &bare),
+                        "seed {seed}, step {step}, {path:?} by {caller:?}"
+                    );
+                }
+            }
+        }
+    }
+    assert!(known > 100 && refused > 100, "{known} {refused}");
+}
