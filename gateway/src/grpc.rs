@@ -1,7 +1,7 @@
 //! The public gRPC services, which share the port and tokens of HTTP: the change feed stream, and the methods
-//! that [`calls`] derives from the route table.
+//! that [`transcode`] derives from the route table.
 
-mod calls;
+mod transcode;
 
 use std::sync::Arc;
 
@@ -38,100 +38,105 @@ pub(crate) fn is_call<B>(request: &http::Request<B>) -> bool {
 pub(crate) async fn answer(app: &Arc<App>, request: http::Request<Incoming>) -> Reply {
     // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
     let caller = app.authenticate(request.headers()).await;
-    let known = match caller {
-        Ok(caller) => app.whoami(&caller).await.map(|_| caller).map_err(|failure| caller.explained(failure)),
+    let admitted = match caller {
+        Ok(caller) => {
+            app.whoami(&caller).await.map(|_| caller).map_err(|failure| caller.explain_failure(failure))
+        }
         Err(failure) => Err(failure),
     };
-    let known = match known {
-        Ok(caller) => app.place(&app.portions.requests, &caller).await.map(|portion| (portion, caller)),
+    let admitted = match admitted {
+        Ok(caller) => app
+            .acquire_share(&app.fair_limits.requests, &caller)
+            .await
+            .map(|share_permit| (share_permit, caller)),
         Err(failure) => Err(failure),
     };
-    let (portion, caller) = match known {
-        Ok(known) => known,
-        Err(failure) => return refused(failure),
+    let (share_permit, caller) = match admitted {
+        Ok(admitted) => admitted,
+        Err(failure) => return error_reply(failure),
     };
     let mut reply = run(app, caller, request).await;
-    reply.body_mut().keep_portion(portion);
+    reply.body_mut().hold_share_permit(share_permit);
     reply
 }
 
 async fn run(app: &Arc<App>, caller: Authenticated, request: http::Request<Incoming>) -> Reply {
-    if let Some(call) = calls::call(request.uri().path()) {
-        return calls::answer(app, caller, call, request).await;
+    if let Some(call) = transcode::call(request.uri().path()) {
+        return transcode::answer(app, caller, call, request).await;
     }
-    let service = ChangesServer::new(Feed(app.clone()));
+    let service = ChangesServer::new(ChangeFeed(app.clone()));
     let mut service = service.max_decoding_message_size(CHANGES_REQUEST_BYTES_MAX);
     match tokio::time::timeout(BODY_RATE_WINDOW, service.call(request)).await {
-        Ok(Ok(response)) => response.map(ReplyBody::messages),
+        Ok(Ok(response)) => response.map(ReplyBody::grpc),
         Ok(Err(never)) => match never {},
-        Err(_) => refused(Failure::new(ErrorCode::TooSlow, "the call did not come to its end")),
+        Err(_) => error_reply(Failure::new(ErrorCode::TooSlow, "timed out waiting for the gRPC request")),
     }
 }
 
-fn refused(failure: Failure) -> Reply {
-    to_status(failure).into_http::<tonic::body::Body>().map(ReplyBody::messages)
+fn error_reply(failure: Failure) -> Reply {
+    to_status(failure).into_http::<tonic::body::Body>().map(ReplyBody::grpc)
 }
 
-struct Feed(Arc<App>);
+struct ChangeFeed(Arc<App>);
 
 /// The state of a change feed stream between replies.
-struct Follower {
+struct Watcher {
     app: Arc<App>,
     caller: Authenticated,
-    front: String,
-    wanted: Changes,
+    tree_prefix: String,
+    query: Changes,
 }
 
-impl Follower {
+impl Watcher {
     async fn next(&mut self) -> Result<v1::WatchReply, Status> {
-        let page = next_page(&self.app, &self.caller, self.wanted.clone()).await.map_err(to_status)?;
-        self.caller.is_still_good(self.app.deps.clock.as_ref()).map_err(to_status)?;
-        self.wanted.since = Since::Cursor(page.next.clone());
-        Ok(reply(page, &self.front))
+        let page = next_page(&self.app, &self.caller, self.query.clone()).await.map_err(to_status)?;
+        self.caller.check_not_expired(self.app.deps.clock.as_ref()).map_err(to_status)?;
+        self.query.since = Since::Cursor(page.next.clone());
+        Ok(reply(page, &self.tree_prefix))
     }
 }
 
 #[tonic::async_trait]
-impl Service for Feed {
+impl Service for ChangeFeed {
     type WatchStream = BoxStream<v1::WatchReply>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = self.0.authenticate(request.metadata().as_ref()).await.map_err(to_status)?;
         let v1::WatchRequest { prefix, after } = request.into_inner();
-        let prefix = TreePath::of_json(&prefix).map_err(to_status)?;
+        let prefix = TreePath::parse_unencoded(&prefix).map_err(to_status)?;
         let (prefix, caller) = tree::open(&self.0, caller, prefix).await.map_err(to_status)?;
-        let wanted = Changes {
+        let query = Changes {
             since: since(&after).map_err(to_status)?,
             prefix: prefix.as_str().to_owned(),
             limit: u32::try_from(CHANGES_PAGE_DEFAULT).unwrap_or(u32::MAX),
             wait: std::time::Duration::ZERO,
         };
-        let mut follower = Follower { app: self.0.clone(), caller, front: prefix.front(), wanted };
+        let mut watcher = Watcher { app: self.0.clone(), caller, tree_prefix: prefix.tree_prefix(), query };
         // Fetch the first page immediately. It rejects invalid requests, and gives a client that starts now
         // its cursor.
-        let first = follower.next().await?;
-        follower.wanted.wait = CHANGES_WAIT_MAX;
-        let rest = stream::unfold(Some(follower), |follower| async {
-            let mut follower = follower?;
-            if follower.app.is_stopping() {
-                let text = "the server is being stopped: go on at another, after the last `next`";
+        let first = watcher.next().await?;
+        watcher.query.wait = CHANGES_WAIT_MAX;
+        let rest = stream::unfold(Some(watcher), |watcher| async {
+            let mut watcher = watcher?;
+            if watcher.app.is_stopping() {
+                let text = "the gateway is shutting down; resume from the last `next` on another gateway";
                 return Some((Err(to_status(Failure::new(ErrorCode::Unavailable, text))), None));
             }
-            let next = follower.next().await;
-            let left = next.is_ok().then_some(follower);
-            Some((next, left))
+            let next = watcher.next().await;
+            let state = next.is_ok().then_some(watcher);
+            Some((next, state))
         });
-        let first = stream::once(std::future::ready(Ok(first)));
+        let first = stream::idempotency_key(std::future::ready(Ok(first)));
         Ok(Response::new(Box::pin(futures::StreamExt::chain(first, rest))))
     }
 }
 
-fn reply(page: ChangesPage, front: &str) -> v1::WatchReply {
-    let changes = page.changes.into_iter().map(|change| told(change, front)).collect();
+fn reply(page: ChangesPage, tree_prefix: &str) -> v1::WatchReply {
+    let changes = page.changes.into_iter().map(|change| change_message(change, tree_prefix)).collect();
     v1::WatchReply { changes, next: hex::encode(&page.next) }
 }
 
-fn told(change: TreeChange, front: &str) -> v1::Change {
+fn change_message(change: TreeChange, tree_prefix: &str) -> v1::Change {
     let kind = match change.kind {
         ChangeKind::Created => v1::change::Kind::Created,
         ChangeKind::Replaced => v1::change::Kind::Replaced,
@@ -140,8 +145,8 @@ fn told(change: TreeChange, front: &str) -> v1::Change {
     };
     v1::Change {
         kind: kind.into(),
-        path: format!("{front}{}", change.path),
-        from: change.from.map(|from| format!("{front}{from}")).unwrap_or_default(),
+        path: format!("{tree_prefix}{}", change.path),
+        from: change.from.map(|from| format!("{tree_prefix}{from}")).unwrap_or_default(),
         id: change.id.to_string(),
         size: change.file.map_or(0, |(_, size)| size),
         etag: change.file.map(|(hash, _)| entity_tag(hash)).unwrap_or_default(),

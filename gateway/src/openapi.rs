@@ -2,9 +2,9 @@
 
 mod constraints;
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use hay_api::ErrorBody;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
@@ -12,15 +12,10 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use self::constraints::{constrain_fields, merge, text_parameter};
-use crate::reply::refusal::ErrorBody;
 use crate::routes::TABLE;
-use crate::routes::table::{Content, Operation, Parameter, Run, Takes, Who};
+use crate::routes::table::{AccessLevel, BodyType, Handler, Operation, Parameter, ParameterType};
 
-/// Suffix that distinguishes response types from the domain types they are built from.
-const SUFFIX: &str = "Json";
-const SCHEMAS: &str = "#/components/schemas/";
-
-const ABOUT: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
+const DESCRIPTION: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
     examples and docs/users.md for access control. Every GET route also supports HEAD. The \
     `x-haystore-access` field states who may call each operation. The server measures lengths in UTF-8 \
     bytes.";
@@ -38,8 +33,8 @@ pub fn openapi() -> &'static str {
 
 /// Separate schema generators for requests and responses, which differ in their optional fields.
 struct Schemas {
-    read: SchemaGenerator,
-    answered: SchemaGenerator,
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
 }
 
 fn document() -> Value {
@@ -47,30 +42,27 @@ fn document() -> Value {
         settings.definitions_path = "/components/schemas".into();
         settings.meta_schema = None;
     });
-    let mut answered = settings.clone().for_serialize().into_generator();
-    let error = answered.subschema_for::<ErrorBody<'static>>().to_value();
-    let read = settings.for_deserialize().into_generator();
-    let mut schemas = Schemas { read, answered };
+    let mut responses = settings.clone().for_serialize().into_generator();
+    let error = responses.subschema_for::<ErrorBody>().to_value();
+    let requests = settings.for_deserialize().into_generator();
+    let mut schemas = Schemas { requests, responses };
     let mut paths = Map::new();
-    for operation in TABLE.places.iter().flat_map(|place| &place.operations) {
+    for operation in TABLE.routes.iter().flat_map(|route| &route.operations) {
         let path = operation.path.replace('*', "");
-        let place = paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
-        if let Value::Object(place) = place {
+        let path_item = paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
+        if let Value::Object(path_item) = path_item {
             let method = operation.method.as_str().to_ascii_lowercase();
-            place.insert(method, described(operation, &mut schemas));
+            path_item.insert(method, operation_json(operation, &mut schemas));
         }
     }
-    let mut all = schemas.read.take_definitions(true);
-    all.extend(schemas.answered.take_definitions(true));
-    // A type keeps its suffix if another type already has the short name.
-    let short = all.keys().filter_map(|name| Some((name.clone(), name.strip_suffix(SUFFIX)?.to_owned())));
-    let short: Shorter = short.filter(|(_, short)| !all.contains_key(short)).collect();
+    let mut all = schemas.requests.take_definitions(true);
+    all.extend(schemas.responses.take_definitions(true));
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Haystore",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": ABOUT,
+            "description": DESCRIPTION,
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
         "servers": [{ "url": "/" }],
@@ -87,73 +79,63 @@ fn document() -> Value {
             },
         },
     });
-    tidy(&mut document, &short);
+    merge_enums(&mut document);
     constrain_fields(&mut document);
     document
 }
 
-/// Maps Rust type names to schema names.
-type Shorter = BTreeMap<String, String>;
-
-/// Shortens schema names and replaces each `oneOf` of constants with the `enum` that client generators
-/// expect.
-fn tidy(value: &mut Value, short: &Shorter) {
+/// Replaces each `oneOf` of constants with the `enum` that client generators expect.
+fn merge_enums(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             if let Some(choice) = fields.get("oneOf").and_then(Value::as_array).and_then(|of| choice(of)) {
                 fields.remove("oneOf");
                 fields.extend(choice);
             }
-            if let Some(Value::String(target)) = fields.get_mut("$ref")
-                && let Some(name) = target.strip_prefix(SCHEMAS).and_then(|name| short.get(name))
-            {
-                *target = format!("{SCHEMAS}{name}");
-            }
-            if let Some(Value::Object(schemas)) = fields.get_mut("schemas") {
-                let schema = |(name, schema)| (short.get(&name).cloned().unwrap_or(name), schema);
-                *schemas = std::mem::take(schemas).into_iter().map(schema).collect();
-            }
-            fields.values_mut().for_each(|value| tidy(value, short));
+            fields.values_mut().for_each(merge_enums);
         }
-        Value::Array(items) => items.iter_mut().for_each(|value| tidy(value, short)),
+        Value::Array(items) => items.iter_mut().for_each(merge_enums),
         _ => {}
     }
 }
 
 /// Merges individually documented constants into one string `enum`.
 fn choice(of: &[Value]) -> Option<Map<String, Value>> {
-    let mut names = Vec::new();
+    let mut path_parameter_names = Vec::new();
     for one in of {
         match (one.get("const"), one.get("enum")) {
-            (Some(name), _) => names.push(name.clone()),
-            (None, Some(Value::Array(more))) => names.extend(more.iter().cloned()),
+            (Some(name), _) => path_parameter_names.push(name.clone()),
+            (None, Some(Value::Array(more))) => path_parameter_names.extend(more.iter().cloned()),
             _ => return None,
         }
     }
-    Some(Map::from_iter([("type".to_owned(), "string".into()), ("enum".to_owned(), names.into())]))
+    Some(Map::from_iter([
+        ("type".to_owned(), "string".into()),
+        ("enum".to_owned(), path_parameter_names.into()),
+    ]))
 }
 
-fn described(operation: &Operation, schemas: &mut Schemas) -> Value {
-    let named = names(operation.path).map(|name| {
+fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
+    let path_parameters = path_parameter_names(operation.path).map(|name| {
         let schema = text_parameter(operation.id, "path", name);
-        json!({ "name": name, "in": "path", "required": true, "description": about_name(name), "schema": schema })
+        json!({ "name": name, "in": "path", "required": true, "description": path_parameter_description(name), "schema": schema })
     });
     let query = operation.query.iter().map(|parameter| parameter_json(operation, parameter, "query"));
     let headers = operation.headers.iter().map(|parameter| parameter_json(operation, parameter, "header"));
-    let parameters: Vec<Value> = named.chain(query).chain(headers).collect();
+    let parameters: Vec<Value> = path_parameters.chain(query).chain(headers).collect();
     let mut value = json!({
         "operationId": operation.id,
-        "tags": [operation.subject],
-        "summary": operation.about,
-        "x-haystore-access": operation.who.name(),
+        "tags": [operation.tag],
+        "summary": operation.summary,
+        "x-haystore-access": operation.access.name(),
         "parameters": parameters,
         "responses": responses(operation, schemas),
     });
     if let Value::Object(fields) = &mut value {
-        if matches!(operation.run, Some(Run::Open(_))) && operation.who == Who::Open {
+        if matches!(operation.run, Some(Handler::Public(_))) && operation.access == AccessLevel::Public {
             fields.insert("security".into(), json!([]));
         }
-        if let Some(content) = content(operation.takes, &mut schemas.read) {
+        if let Some(content) = content(operation.body_type, &mut schemas.requests) {
             fields.insert("requestBody".into(), json!({ "required": true, "content": content }));
         }
     }
@@ -161,12 +143,12 @@ fn described(operation: &Operation, schemas: &mut Schemas) -> Value {
 }
 
 /// Returns the parameter names in a path template.
-pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
-    let named = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
-    named.map(|name| name.trim_start_matches('*'))
+pub(crate) fn path_parameter_names(path: &str) -> impl Iterator<Item = &str> {
+    let path_parameters = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
+    path_parameters.map(|name| name.trim_start_matches('*'))
 }
 
-fn about_name(name: &str) -> &'static str {
+fn path_parameter_description(name: &str) -> &'static str {
     match name {
         "path" => {
             "A percent-encoded path; `%2F` is a slash. The prefix `tenant:NAME/` selects another \
@@ -177,40 +159,42 @@ fn about_name(name: &str) -> &'static str {
     }
 }
 
-fn parameter_json(operation: &Operation, parameter: &Parameter, place: &str) -> Value {
-    let schema = match parameter.takes {
-        Takes::Text => text_parameter(operation.id, place, parameter.name),
-        Takes::Flag => json!({ "type": "boolean", "default": false }),
-        Takes::Number(least, usize::MAX) => json!({ "type": "integer", "format": "int64", "minimum": least }),
-        Takes::Number(least, most) => {
-            json!({ "type": "integer", "format": "int64", "minimum": least, "maximum": most })
+fn parameter_json(operation: &Operation, parameter: &Parameter, location: &str) -> Value {
+    let schema = match parameter.value_type {
+        ParameterType::Text => text_parameter(operation.id, location, parameter.name),
+        ParameterType::Flag => json!({ "type": "boolean", "default": false }),
+        ParameterType::Number(min, usize::MAX) => {
+            json!({ "type": "integer", "format": "int64", "minimum": min })
+        }
+        ParameterType::Number(min, max) => {
+            json!({ "type": "integer", "format": "int64", "minimum": min, "maximum": max })
         }
     };
     json!({
         "name": parameter.name,
-        "in": place,
+        "in": location,
         "required": parameter.is_required,
-        "description": parameter.about,
+        "description": parameter.description,
         "schema": schema,
     })
 }
 
-fn content(of: Content, generator: &mut SchemaGenerator) -> Option<Value> {
+fn content(of: BodyType, generator: &mut SchemaGenerator) -> Option<Value> {
     match of {
-        Content::Nothing => None,
-        Content::Json(draw) => Some(json!({ "application/json": { "schema": draw(generator) } })),
+        BodyType::Empty => None,
+        BodyType::Json(generate) => Some(json!({ "application/json": { "schema": generate(generator) } })),
         // In OpenAPI 3.1, binary content has no schema.
-        Content::Bytes(media) => Some(json!({ media: {} })),
+        BodyType::Bytes(media) => Some(json!({ media: {} })),
     }
 }
 
 fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
     let mut responses = Map::new();
-    for (status, of) in &operation.gives {
+    for (status, of) in &operation.responses {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
         let response = json!({ "description": reason.unwrap_or("Done") });
         let response = responses.entry(status.to_string()).or_insert(response);
-        if let (Value::Object(fields), Some(content)) = (response, content(*of, &mut schemas.answered)) {
+        if let (Value::Object(fields), Some(content)) = (response, content(*of, &mut schemas.responses)) {
             // One status may have several media types.
             merge(fields.entry("content").or_insert(json!({})), &content);
         }
@@ -218,7 +202,7 @@ fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
     for code in codes(operation) {
         let status = code.http_status().to_string();
         match responses.get_mut(&status).and_then(|response| response.get_mut("description")) {
-            Some(Value::String(told)) => *told = format!("{told}, `{code}`"),
+            Some(Value::String(list)) => *list = format!("{list}, `{code}`"),
             _ => {
                 let response =
                     json!({ "$ref": "#/components/responses/Error", "description": format!("`{code}`") });
@@ -233,17 +217,20 @@ fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
 /// Returns the error codes implied by the operation's access level, plus those it declares. Errors common to
 /// all operations are omitted.
 fn codes(operation: &Operation) -> Vec<ErrorCode> {
-    let by_who: &[ErrorCode] = match operation.who {
-        Who::Open => &[],
-        Who::Anybody => &[ErrorCode::Unauthenticated],
-        Who::Viewer => &[ErrorCode::Unauthenticated, ErrorCode::NotFound],
-        Who::Editor | Who::Owner => &[ErrorCode::Unauthenticated, ErrorCode::Forbidden, ErrorCode::NotFound],
-        Who::Tenant | Who::TenantWriter | Who::Manager | Who::Administrator => {
-            &[ErrorCode::Unauthenticated, ErrorCode::Forbidden]
+    let implied: &[ErrorCode] = match operation.access {
+        AccessLevel::Public => &[],
+        AccessLevel::Authenticated => &[ErrorCode::Unauthenticated],
+        AccessLevel::Viewer => &[ErrorCode::Unauthenticated, ErrorCode::NotFound],
+        AccessLevel::Editor | AccessLevel::Owner => {
+            &[ErrorCode::Unauthenticated, ErrorCode::Forbidden, ErrorCode::NotFound]
         }
+        AccessLevel::Tenant
+        | AccessLevel::TenantWriter
+        | AccessLevel::Manager
+        | AccessLevel::Administrator => &[ErrorCode::Unauthenticated, ErrorCode::Forbidden],
     };
-    let mut codes = by_who.to_vec();
-    codes.extend(operation.codes.iter().filter(|code| !by_who.contains(code)));
+    let mut codes = implied.to_vec();
+    codes.extend(operation.codes.iter().filter(|code| !implied.contains(code)));
     codes
 }
 
@@ -271,57 +258,60 @@ mod tests {
     }
 
     #[test]
-    fn the_document_in_the_tree_says_what_the_gateway_does() {
+    fn committed_document_is_current() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/openapi.json");
         let text = std::fs::read_to_string(path).unwrap_or_default();
-        let told: Value = serde_json::from_str(&text).unwrap_or_default();
+        let committed: Value = serde_json::from_str(&text).unwrap_or_default();
         assert!(
-            told == document(),
-            "docs/openapi.json is out of date: `hay openapi > docs/openapi.json` writes it anew"
+            committed == document(),
+            "docs/openapi.json is out of date: run `hay openapi > docs/openapi.json`"
         );
     }
 
     #[test]
-    fn the_document_keeps_the_rules_of_openapi() {
+    fn document_is_valid_openapi() {
         let document = document();
         let (mut refs, mut ids) = (Vec::new(), Vec::new());
         all(&document, "$ref", &mut refs);
         for target in refs {
-            let there = document.pointer(target.strip_prefix('#').unwrap());
-            assert!(there.is_some(), "{target} is not there");
+            let resolved = document.pointer(target.strip_prefix('#').unwrap());
+            assert!(resolved.is_some(), "{target} does not exist");
         }
-        for (path, place) in document["paths"].as_object().unwrap() {
-            for (method, operation) in place.as_object().unwrap() {
-                let of = format!("{method} {path}");
+        for (path, path_item) in document["paths"].as_object().unwrap() {
+            for (method, operation) in path_item.as_object().unwrap() {
+                let label = format!("{method} {path}");
                 ids.push(operation["operationId"].as_str().unwrap());
                 let parameters = operation["parameters"].as_array().unwrap();
                 let mut seen = BTreeSet::new();
                 for parameter in parameters {
-                    let place = (parameter["in"].as_str().unwrap(), parameter["name"].as_str().unwrap());
-                    assert!(seen.insert(place), "{of}: {place:?} stands twice");
+                    let key = (parameter["in"].as_str().unwrap(), parameter["name"].as_str().unwrap());
+                    assert!(seen.insert(key), "{label}: {key:?} is declared twice");
                 }
                 let declared: BTreeSet<&str> =
-                    seen.iter().filter(|(place, _)| *place == "path").map(|(_, name)| *name).collect();
-                assert_eq!(declared, names(path).collect(), "{of}");
+                    seen.iter().filter(|(location, _)| *location == "path").map(|(_, name)| *name).collect();
+                assert_eq!(declared, path_parameter_names(path).collect(), "{label}");
                 let responses = operation["responses"].as_object().unwrap();
-                assert!(responses.keys().any(|status| status.starts_with('2')), "{of}: it never answers");
+                assert!(
+                    responses.keys().any(|status| status.starts_with('2')),
+                    "{label}: no success response"
+                );
             }
         }
         let unique: BTreeSet<&str> = ids.iter().copied().collect();
-        assert_eq!(unique.len(), ids.len(), "names of operations stand twice");
+        assert_eq!(unique.len(), ids.len(), "duplicate operation IDs");
     }
 
     /// Two types with the same name would get numeric suffixes, which mean nothing to a reader.
     #[test]
-    fn every_type_has_a_name_of_its_own() {
+    fn schema_names_are_unique() {
         let document = document();
         for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
-            let is_taken = name.ends_with(SUFFIX) || name.ends_with(|c: char| c.is_ascii_digit());
-            assert!(!is_taken, "{name}: the name is another type's");
+            let is_duplicate = name.ends_with(|c: char| c.is_ascii_digit());
+            assert!(!is_duplicate, "{name}: two types have this name");
             let all: BTreeSet<&String> =
                 schema["properties"].as_object().map(|fields| fields.keys().collect()).unwrap_or_default();
-            let needed = schema.get("required").map(texts).unwrap_or_default();
-            assert!(needed.iter().all(|name| all.contains(&name.to_string())), "{name}");
+            let required = schema.get("required").map(texts).unwrap_or_default();
+            assert!(required.iter().all(|name| all.contains(&name.to_string())), "{name}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! `hay cluster adopt-volumes`.
 
-use hay_command::{Context, Exit, Stop};
-use hay_common::units::counted;
-use serde_json::{Value, json};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::units::{counted, format_bytes};
 
-use super::fields::{list, number, size, text};
-use crate::ask::confirm;
+use super::display::{joined, print};
+use crate::prompt::confirm;
 
 /// Adds volumes that exist on volume servers to the masters' map, or merges left-over volumes into those that
 /// reused their ids. Shows a dry run before asking for confirmation.
@@ -13,170 +13,145 @@ pub async fn adopt_volumes(
     (dry_run, merge): (bool, bool),
     yes: bool,
     context: Context,
-) -> Result<Exit, Stop> {
-    let found = context.client.adopt_volumes(true, merge).await?;
-    let is_nothing = number(&found, "volumes") == 0;
-    if dry_run || is_nothing {
-        let exit = if dry_run { Exit::Ok } else { exit(&found, Exit::Failed) };
-        return tell(&[found], true, &context).map(|()| exit);
+) -> Result<Exit, CommandError> {
+    let plan = context.client.adopt_volumes(true, merge).await?;
+    if dry_run || plan.volumes == 0 {
+        let exit = if dry_run { Exit::Ok } else { exit_code(&plan, Exit::Failed) };
+        return report(&[plan], true, &context).map(|()| exit);
     }
     if !context.out.json() {
-        for line in lines(&found, true) {
-            context.out.note(format_args!("{line}"));
-        }
+        lines(&plan, true).iter().for_each(|line| context.out.note(line));
     }
     let question = match merge {
-        true => "Merge what is left over under these numbers into the volumes that have them?",
+        true => "Merge these left-over volumes into the registered volumes with the same IDs?",
         false => {
-            "Have the masters take these volumes for theirs? Only if those that made them are lost for good."
+            "Register these volumes with the masters? Do this only if the masters that created them are permanently lost."
         }
     };
-    let unasked = "masters that still live would know these volumes otherwise, and there is no terminal to ask on: add --yes";
-    confirm(yes, question, unasked, "nothing was entered")?;
-    let mut adopted = Vec::new();
+    let no_terminal = "adopting volumes is unsafe while their original masters exist, and there is no terminal to confirm on; add --yes";
+    confirm(yes, question, no_terminal, "no volumes were adopted")?;
+    let mut batches = Vec::new();
     loop {
-        let some = context.client.adopt_volumes(false, merge).await?;
-        let goes_on = some.get("more").and_then(Value::as_bool) == Some(true) && number(&some, "volumes") > 0;
-        let exit = exit(&some, Exit::Partial);
-        adopted.push(some);
-        if !goes_on {
-            return tell(&adopted, false, &context).map(|()| exit);
+        let batch = context.client.adopt_volumes(false, merge).await?;
+        let (has_more, exit) = (batch.more && batch.volumes > 0, exit_code(&batch, Exit::Partial));
+        batches.push(batch);
+        if !has_more {
+            return report(&batches, false, &context).map(|()| exit);
         }
     }
 }
 
 /// Returns `incomplete` if volumes were skipped, because they stay unreadable.
-fn exit(answer: &Value, incomplete: Exit) -> Exit {
-    if number(answer, "left") > 0 { incomplete } else { Exit::Ok }
+fn exit_code(result: &api::AdoptionResult, incomplete: Exit) -> Exit {
+    if result.skipped > 0 { incomplete } else { Exit::Ok }
 }
 
-fn tell(answers: &[Value], dry_run: bool, context: &Context) -> Result<(), Stop> {
-    if context.out.json() {
-        let sum = |name: &str| answers.iter().map(|answer| number(answer, name)).sum::<u64>();
-        let last = |name: &str| answers.last().and_then(|last| last.get(name)).cloned().unwrap_or_default();
-        context.out.value(&json!({
-            "dry_run": dry_run,
-            "volumes": sum("volumes"),
-            "first": answers.first().and_then(|first| first.get("first")).cloned().unwrap_or_default(),
-            "needles": sum("needles"),
-            "size_bytes": sum("size_bytes"),
-            "lacking": sum("lacking"),
-            "left": last("left"),
-            "left_first": last("left_first"),
-            "more": last("more"),
-            "servers": last("servers"),
-            "silent": last("silent"),
-        }))?;
-        return Ok(());
-    }
-    for line in answers.iter().flat_map(|answer| lines(answer, dry_run)) {
-        context.out.line(format_args!("{line}"))?;
-    }
-    Ok(())
+fn report(batches: &[api::AdoptionResult], dry_run: bool, context: &Context) -> Result<(), CommandError> {
+    let total = api::AdoptionResult {
+        dry_run,
+        volumes: batches.iter().map(|batch| batch.volumes).sum(),
+        sample: batches.first().map(|batch| batch.sample.clone()).unwrap_or_default(),
+        needles: batches.iter().map(|batch| batch.needles).sum(),
+        size_bytes: batches.iter().map(|batch| batch.size_bytes).sum(),
+        under_replicated: batches.iter().map(|batch| batch.under_replicated).sum(),
+        ..batches.last().cloned().unwrap_or_default()
+    };
+    let all_lines: Vec<String> = batches.iter().flat_map(|batch| lines(batch, dry_run)).collect();
+    print(context.out, &total, |_| all_lines.join("\n")).map(drop)
 }
 
-fn lines(answer: &Value, dry_run: bool) -> Vec<String> {
+fn lines(result: &api::AdoptionResult, dry_run: bool) -> Vec<String> {
     let mut lines = Vec::new();
-    let servers = counted(number(answer, "servers"), "volume server", "volume servers");
-    let count = number(answer, "volumes");
-    if count == 0 {
-        lines.push(format!("{servers} are heard, and have no volume that the masters know nothing of"));
+    let servers = counted(result.servers.into(), "volume server", "volume servers");
+    if result.volumes == 0 {
+        lines.push(format!("found no unregistered volumes on {servers}"));
     } else {
-        let first: Vec<String> = list(answer, &["first"]).iter().map(ToString::to_string).collect();
-        let more = if count > first.len() as u64 { ", …" } else { "" };
-        let does = if dry_run { "would be" } else { "are" };
+        let ellipsis = if result.volumes as usize > result.sample.len() { ", …" } else { "" };
         lines.push(format!(
-            "{} on {servers} {does} entered in the masters' map: {}{more}; {} needles, {}",
-            counted(count, "volume", "volumes"),
-            first.join(", "),
-            text(answer, "needles"),
-            size(answer, "size_bytes"),
+            "{} {} on {servers}: {}{ellipsis}; {} needles, {}",
+            if dry_run { "would adopt" } else { "adopted" },
+            counted(result.volumes.into(), "volume", "volumes"),
+            joined(&result.sample),
+            result.needles,
+            format_bytes(result.size_bytes),
         ));
     }
-    if answer.get("more").and_then(Value::as_bool) == Some(true) {
-        lines.push("there are more: they come after these".to_owned());
+    if result.more {
+        lines.push("more unregistered volumes remain for the next batch".to_owned());
     }
-    if number(answer, "lacking") > 0 {
+    if result.under_replicated > 0 {
         lines.push(format!(
-            "{} of them have fewer copies than they should. Bring back the volume servers that are missing, and ask again; what then still \
-             lacks copies: `hay volume repair --all`",
-            text(answer, "lacking")
+            "{} of them are under-replicated. Start the missing volume servers and run this command again, \
+             then run `hay volume repair --all`",
+            result.under_replicated
         ));
     }
-    if dry_run && count > 0 {
-        lines.push(
-            "masters know only volume servers that have reported to them: if one is missing here, start it first".to_owned(),
-        );
+    if dry_run && result.volumes > 0 {
+        lines.push("only volume servers that have reported to the masters are included; start any missing ones first".to_owned());
     }
-    let silent: Vec<&str> = list(answer, &["silent"]).iter().filter_map(Value::as_str).collect();
-    if !silent.is_empty() {
-        lines.push(format!("not heard, so what they have is not known: {}", silent.join(", ")));
+    if !result.unresponsive.is_empty() {
+        lines.push(format!("not responding, so their volumes are unknown: {}", joined(&result.unresponsive)));
     }
-    for left in list(answer, &["left_first"]) {
-        lines.push(format!("volume {} is left alone: {}", text(left, "volume"), text(left, "reason")));
+    for skipped in &result.skipped_sample {
+        lines.push(format!("skipped volume {}: {}", skipped.volume, text(&skipped.reason)));
     }
-    let (left, named) = (number(answer, "left"), list(answer, &["left_first"]).len() as u64);
-    if left > named {
-        lines.push(format!("{} more are left alone", left - named));
+    let unlisted = (result.skipped as usize).saturating_sub(result.skipped_sample.len());
+    if unlisted > 0 {
+        lines.push(format!("skipped {unlisted} more"));
     }
     lines
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use hay_command::Output;
-    use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use serde_json::{Value, json};
 
-    async fn run(answers: &[&str], which: (bool, bool)) -> Vec<String> {
-        let acts = answers.iter().map(|body| Act::Answer(answer("200 OK", "", body.as_bytes())));
-        let (client, log) = play(acts.collect()).await;
-        let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        assert_eq!(adopt_volumes(which, true, context).await, Ok(Exit::Ok));
-        let log = log.lock();
-        log.iter().map(|asked| asked.head.lines().next().unwrap_or_default().to_owned()).collect()
+    use super::*;
+    use crate::admin::testing::{MockGateway, parse};
+
+    fn batch(volumes: u32, skipped: u32, more: bool) -> Value {
+        json!(api::AdoptionResult { volumes, skipped, more, ..Default::default() })
+    }
+
+    async fn requests(responses: &[&Value], flags: (bool, bool)) -> Vec<String> {
+        let gateway = MockGateway::start(responses.iter().copied().cloned()).await;
+        assert_eq!(adopt_volumes(flags, true, gateway.context()).await, Ok(Exit::Ok));
+        gateway.requests()
     }
 
     #[tokio::test]
-    async fn what_servers_have_is_shown_first_and_entered_until_nothing_is_left() {
-        let (some, last) = (r#"{"volumes":2,"more":true}"#, r#"{"volumes":1,"more":false}"#);
-        let dry = "POST /api/nfs/volumes/adopt?dry_run=true HTTP/1.1";
-        let wet = "POST /api/nfs/volumes/adopt?dry_run=false HTTP/1.1";
-        assert_eq!(run(&[some, some, last], (false, false)).await, [dry, wet, wet]);
-        assert_eq!(run(&[some], (true, false)).await, [dry]);
-        assert_eq!(run(&[r#"{"volumes":0}"#], (false, false)).await, [dry], "nobody is asked about nothing");
-        let merge = dry.replace("true", "true&merge=true");
-        assert_eq!(run(&[some], (true, true)).await, [merge]);
+    async fn adoption_previews_then_runs_all_batches() {
+        let (first, last) = (&batch(2, 0, true), &batch(1, 0, false));
+        let preview = "POST /api/nfs/volumes/adopt?dry_run=true";
+        let adopt = "POST /api/nfs/volumes/adopt?dry_run=false";
+        assert_eq!(requests(&[first, first, last], (false, false)).await, [preview, adopt, adopt]);
+        assert_eq!(requests(&[first], (true, false)).await, [preview]);
+        assert_eq!(requests(&[&batch(0, 0, false)], (false, false)).await, [preview], "nothing to adopt");
+        assert_eq!(requests(&[first], (true, true)).await, [format!("{preview}&merge=true")]);
     }
 
     #[tokio::test]
     async fn skipped_volumes_are_a_failure_except_in_a_dry_run() {
-        let (none, some) = (r#"{"volumes":0,"left":1}"#, r#"{"volumes":1,"left":1}"#);
-        for (body, dry_run, exit) in
-            [(none, false, Exit::Failed), (some, false, Exit::Partial), (some, true, Exit::Ok)]
+        for (volumes, dry_run, exit) in
+            [(0, false, Exit::Failed), (1, false, Exit::Partial), (1, true, Exit::Ok)]
         {
-            let act = || Act::Answer(answer("200 OK", "", body.as_bytes()));
-            let (client, _) = play(vec![act(), act()]).await;
-            let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-            assert_eq!(adopt_volumes((dry_run, false), true, context).await, Ok(exit));
+            let gateway = MockGateway::start(vec![batch(volumes, 1, false); 2]).await;
+            assert_eq!(adopt_volumes((dry_run, false), true, gateway.context()).await, Ok(exit));
         }
     }
 
     #[test]
-    fn what_is_missing_or_left_alone_is_said() {
-        let answer = json!({
-            "volumes": 3, "first": [1, 2], "needles": 40, "size_bytes": 2048, "lacking": 1, "left": 3, "more": false, "servers": 2,
-            "left_first": [{ "volume": 9, "reason": "they differ" }], "silent": ["c:1"],
-        });
-        let lines = lines(&answer, true);
-        assert_eq!(
-            lines[0],
-            "3 volumes on 2 volume servers would be entered in the masters' map: 1, 2, …; 40 needles, 2.0 KiB"
-        );
-        assert!(lines[1].starts_with("1 of them have fewer copies"), "{lines:?}");
-        assert!(lines[2].contains("if one is missing here"), "{lines:?}");
-        assert_eq!(lines[3], "not heard, so what they have is not known: c:1");
-        assert_eq!(lines[4..], ["volume 9 is left alone: they differ", "2 more are left alone"]);
+    fn report_lists_missing_servers_and_skipped_volumes() {
+        let result = parse(json!({
+            "dry_run": true, "volumes": 3, "first": [1, 2], "needles": 40, "size_bytes": 2048, "lacking": 1,
+            "left": 3, "more": false, "servers": 2, "left_first": [{ "volume": 9, "reason": "replicas differ" }],
+            "silent": ["c:1"],
+        }));
+        let lines = lines(&result, true);
+        assert_eq!(lines[0], "would adopt 3 volumes on 2 volume servers: 1, 2, …; 40 needles, 2.0 KiB");
+        assert!(lines[1].starts_with("1 of them are under-replicated"), "{lines:?}");
+        assert!(lines[2].contains("start any missing ones"), "{lines:?}");
+        assert_eq!(lines[3], "not responding, so their volumes are unknown: c:1");
+        assert_eq!(lines[4..], ["skipped volume 9: replicas differ", "skipped 2 more"]);
     }
 }

@@ -2,21 +2,22 @@
 
 use std::io::{self, Write};
 
-use hay_command::{Context, Exit, Stop};
-use hay_common::audit::{CLUSTER, Chain, Fault, Hash, Head, Noted, Sealed, Verifier};
-use hay_http_client::{AuditFilter, AuditPage};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::audit::{CLUSTER, Chain, Fault, Hash, Head, SavedHeads, Sealed, Verifier};
+use hay_http_client::AuditFilter;
 use serde_json::{Value, json};
 
-use super::fields::{table, text};
+use super::display::{optional, table, text};
 use crate::flags::AuditListArgs;
 
 /// Prints the matching audit records, one page at a time.
-pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, CommandError> {
     let AuditListArgs { tenant, principal, since, until, path } = args;
-    let wanted = AuditFilter { tenant, principal, since, until, path };
+    let filter = AuditFilter { tenant, principal, since, until, path };
     let mut after = None;
     loop {
-        let page = context.client.audit(&wanted, false, after.as_deref()).await?;
+        let page = context.client.audit(&filter, false, after.as_deref()).await?;
         print(&page.records, context.out.json())?;
         match page.next {
             Some(next) => after = Some(next),
@@ -25,11 +26,11 @@ pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, S
     }
 }
 
-fn print(records: &[Value], json: bool) -> io::Result<()> {
+fn print(records: &[api::AuditRecord], json: bool) -> io::Result<()> {
     let mut lines = Vec::new();
     for record in records {
         if json {
-            serde_json::to_writer(&mut lines, record)?;
+            serde_json::to_writer(&mut lines, &json!(record))?;
         } else {
             lines.extend_from_slice(line(record).as_bytes());
         }
@@ -38,53 +39,54 @@ fn print(records: &[Value], json: bool) -> io::Result<()> {
     io::stdout().lock().write_all(&lines)
 }
 
-fn line(record: &Value) -> String {
-    let field = |name| text(record, name);
-    // `text` renders a missing field as a dash.
-    let tenant = Some(field("tenant")).filter(|tenant| tenant != "-").unwrap_or_else(|| "cluster".to_owned());
-    if record.get("problem").is_some() {
-        return format!("{tenant}  {}: see `hay audit verify`", field("problem"));
-    }
-    let times = Some(field("count")).filter(|count| count != "1").map(|count| format!(" ×{count}"));
-    let times = times.unwrap_or_default();
-    let detail = Some(field("detail")).filter(|detail| detail != "-").map(|detail| format!("  ({detail})"));
-    let detail = detail.unwrap_or_default();
+fn line(record: &api::AuditRecord) -> String {
+    let tenant = record.tenant.map_or_else(|| "cluster".to_owned(), text);
+    let Some(event) = &record.event else {
+        return format!("{tenant}  {}: see `hay audit verify`", optional(record.problem.as_ref()));
+    };
+    let count = if event.count == 1 { String::new() } else { format!(" ×{}", event.count) };
+    let detail = if event.detail.is_empty() { String::new() } else { format!("  ({})", text(&event.detail)) };
     format!(
-        "{}  {tenant}  {}  {} {}  {}{times}{detail}",
-        field("time"),
-        field("principal"),
-        field("action"),
-        field("object"),
-        field("outcome"),
+        "{}  {tenant}  {}  {} {}  {}{count}{detail}",
+        text(&event.time),
+        optional(event.principal),
+        text(&event.action),
+        text(&event.object),
+        text(&event.outcome),
     )
 }
 
 /// Verifies one tenant's audit chains, or all that the caller may see.
-pub async fn audit_verify(tenant: Option<String>, heads: Vec<Head>, context: Context) -> Result<Exit, Stop> {
-    let wanted = AuditFilter { tenant, ..AuditFilter::default() };
-    let mut verified = Verified { noted: Noted::new(heads), under_way: None, chains: Vec::new() };
+pub async fn audit_verify(
+    tenant: Option<String>,
+    heads: Vec<Head>,
+    context: Context,
+) -> Result<Exit, CommandError> {
+    let filter = AuditFilter { tenant, ..AuditFilter::default() };
+    let mut verification =
+        Verification { noted: SavedHeads::new(heads), in_progress: None, chains: Vec::new() };
     let mut after = None;
     loop {
-        let page = context.client.audit(&wanted, true, after.as_deref()).await?;
+        let page = context.client.audit(&filter, true, after.as_deref()).await?;
         after = page.next.clone();
-        verified.add(page)?;
+        verification.add(page)?;
         if after.is_none() {
             break;
         }
     }
-    let missing: Vec<Head> = verified.noted.missing().collect();
+    let missing: Vec<Head> = verification.noted.missing().collect();
     if context.out.json() {
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
-        let chains = verified.chains.iter().map(Seen::json).collect::<Vec<_>>();
+        let chains = verification.chains.iter().map(ChainResult::json).collect::<Vec<_>>();
         context.out.value(&json!({ "chains": chains, "missing": missing }))?;
     } else {
-        let mut rows = table(&["TENANT", "ABOUT", "FROM", "TO", "STATE"]);
-        for seen in &verified.chains {
-            let state = seen.fault.map_or_else(|| "whole".to_owned(), |fault| fault.to_string());
-            let (from, to) = (seen.dropped.number + 1, seen.head.number);
+        let mut rows = table(&["TENANT", "STREAM", "FROM", "TO", "STATE"]);
+        for result in &verification.chains {
+            let state = result.fault.map_or_else(|| "intact".to_owned(), |fault| fault.to_string());
+            let (from, to) = (result.dropped.number + 1, result.head.number);
             rows.add_row([
-                seen.tenant(),
-                seen.chain.stream.name().to_owned(),
+                result.tenant(),
+                result.chain.stream.name().to_owned(),
                 from.to_string(),
                 to.to_string(),
                 state,
@@ -93,23 +95,23 @@ pub async fn audit_verify(tenant: Option<String>, heads: Vec<Head>, context: Con
         context.out.line(format_args!("{}", rows.trim_fmt()))?;
         for head in &missing {
             context.out.note(format_args!(
-                "hay: no log has record {head}: it or one before it was changed, it was cut off, or it is not kept any more"
+                "hay: no log has record {head}: it or an earlier record was altered, the log was truncated, or the record has expired"
             ));
         }
     }
-    let is_whole = missing.is_empty() && verified.chains.iter().all(|seen| seen.fault.is_none());
-    Ok(if is_whole { Exit::Ok } else { Exit::Failed })
+    let is_intact = missing.is_empty() && verification.chains.iter().all(|result| result.fault.is_none());
+    Ok(if is_intact { Exit::Ok } else { Exit::Failed })
 }
 
 /// The result of verifying one chain to its end.
-struct Seen {
+struct ChainResult {
     chain: Chain,
     dropped: Head,
     head: Head,
     fault: Option<Fault>,
 }
 
-impl Seen {
+impl ChainResult {
     fn tenant(&self) -> String {
         if self.chain.tenant == CLUSTER { "cluster".to_owned() } else { self.chain.tenant.to_string() }
     }
@@ -125,21 +127,21 @@ impl Seen {
     }
 }
 
-struct Verified {
-    noted: Noted,
+struct Verification {
+    noted: SavedHeads,
     /// The chain that continues on the next page.
-    under_way: Option<(Chain, Verifier)>,
-    chains: Vec<Seen>,
+    in_progress: Option<(Chain, Verifier)>,
+    chains: Vec<ChainResult>,
 }
 
-impl Verified {
-    fn add(&mut self, page: AuditPage) -> Result<(), Stop> {
+impl Verification {
+    fn add(&mut self, page: api::AuditPage) -> Result<(), CommandError> {
         let mut records = page.records.iter();
         for part in page.chains {
             let chain = Chain { tenant: part.tenant.unwrap_or(CLUSTER), stream: part.stream };
-            let (dropped, head): (Head, Head) = (parsed(&part.dropped)?, parsed(&part.head)?);
-            let mut verifier = match self.under_way.take() {
-                Some((begun, mut verifier)) if begun == chain => {
+            let (dropped, head): (Head, Head) = (parse_head(&part.last_expired)?, parse_head(&part.head)?);
+            let mut verifier = match self.in_progress.take() {
+                Some((current, mut verifier)) if current == chain => {
                     verifier.pass(dropped);
                     verifier
                 }
@@ -154,30 +156,35 @@ impl Verified {
             }
             if part.end {
                 let fault = verifier.end(head).err();
-                self.chains.push(Seen { chain, dropped, head, fault });
+                self.chains.push(ChainResult { chain, dropped, head, fault });
             } else {
-                self.under_way = Some((chain, verifier));
+                self.in_progress = Some((chain, verifier));
             }
         }
         Ok(())
     }
 }
 
-fn unreadable() -> Stop {
-    Stop::local("the server's answer can't be verified: it is of another version than this program")
+fn unknown_format() -> CommandError {
+    CommandError::local(
+        "cannot verify the audit log: the server's response has an unknown format; use the same version of hay as the server",
+    )
 }
 
-fn parsed(head: &str) -> Result<Head, Stop> {
-    head.parse().map_err(|_| unreadable())
+fn parse_head(head: &str) -> Result<Head, CommandError> {
+    head.parse().map_err(|_| unknown_format())
 }
 
-fn sealed(record: &Value) -> Result<Sealed, Stop> {
-    let bytes = |name: &str| {
-        let text = record.get(name).and_then(Value::as_str).ok_or_else(unreadable)?;
-        hex::decode(text).map_err(|_| unreadable())
-    };
-    let hash = |name: &str| -> Result<Hash, Stop> { bytes(name)?.try_into().map_err(|_| unreadable()) };
-    Ok(Sealed { before: hash("before")?, hash: hash("hash")?, record: bytes("record")? })
+fn sealed(record: &api::AuditRecord) -> Result<Sealed, CommandError> {
+    let proof = record.proof.as_ref().ok_or_else(unknown_format)?;
+    let bytes = |hex: &str| hex::decode(hex).map_err(|_| unknown_format());
+    let hash =
+        |hex: &str| -> Result<Hash, CommandError> { bytes(hex)?.try_into().map_err(|_| unknown_format()) };
+    Ok(Sealed {
+        before: hash(&proof.previous_hash)?,
+        hash: hash(&proof.hash)?,
+        record: bytes(&proof.record)?,
+    })
 }
 
 #[cfg(test)]
@@ -185,11 +192,12 @@ mod tests {
     use hay_command::Output;
     use hay_common::audit::{Action, Event, Outcome, Stream};
     use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
 
     use super::*;
+    use crate::admin::testing::parse;
 
-    const CHAIN: Chain = Chain { tenant: CLUSTER, stream: Stream::Deeds };
+    const CHAIN: Chain = Chain { tenant: CLUSTER, stream: Stream::Admin };
 
     fn event(object: &str) -> Event {
         Event {
@@ -205,10 +213,10 @@ mod tests {
         }
     }
 
-    fn page(records: &[Sealed], (dropped, head): (Head, Head), next: Option<&str>) -> Act {
+    fn page(records: &[Sealed], (dropped, head): (Head, Head), next: Option<&str>) -> Step {
         let proof = |sealed: &Sealed| {
             let hex = |bytes: &[u8]| hex::encode(bytes);
-            json!({ "before": hex(&sealed.before), "hash": hex(&sealed.hash), "record": hex(&sealed.record) })
+            json!({ "stream": "deeds", "before": hex(&sealed.before), "hash": hex(&sealed.hash), "record": hex(&sealed.record) })
         };
         let chain = json!({
             "tenant": null, "stream": "deeds", "dropped": dropped.to_string(), "head": head.to_string(),
@@ -216,18 +224,18 @@ mod tests {
         });
         let records: Vec<Value> = records.iter().map(proof).collect();
         let body = json!({ "records": records, "chains": [chain], "next": next }).to_string();
-        Act::Answer(answer("200 OK", "", body.as_bytes()))
+        Step::Respond(response("200 OK", "", body.as_bytes()))
     }
 
-    async fn verify(script: Vec<Act>, noted: &[Head]) -> Exit {
-        let (client, _) = play(script).await;
+    async fn verify(script: Vec<Step>, noted: &[Head]) -> Exit {
+        let (client, _) = start_mock(script).await;
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
         audit_verify(None, noted.to_vec(), context).await.unwrap()
     }
 
     #[tokio::test]
-    async fn a_log_is_verified_over_its_pages_and_against_what_was_noted() {
-        let none = Head::of_none(CHAIN);
+    async fn verify_checks_pages_and_saved_heads() {
+        let none = Head::empty_chain(CHAIN);
         let mut heads = vec![none];
         let mut head = none;
         let mut records = Vec::new();
@@ -252,11 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_who_did_what() {
+    fn line_shows_actor_action_and_outcome() {
         let record = json!({
-            "tenant": null, "time": "2026-01-31T08:15:30.123Z", "principal": null, "action": "read", "object": "a\u{1b}b",
+            "tenant": null, "stream": "denials", "number": 1, "time": "2026-01-31T08:15:30.123Z", "principal": null, "action": "read", "object": "a\u{1b}b",
             "outcome": "forbidden", "count": 300, "detail": "",
         });
-        assert_eq!(line(&record), "2026-01-31T08:15:30.123Z  cluster  -  read a\\u{1b}b  forbidden ×300");
+        assert_eq!(
+            line(&parse(record)),
+            "2026-01-31T08:15:30.123Z  cluster  -  read a\\u{1b}b  forbidden ×300"
+        );
     }
 }

@@ -6,324 +6,326 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use hay_command::{Context, Exit, Progress, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::backup::BackupPart;
 use hay_common::disk::{RealDisk, atomic_publish};
 use hay_common::ids::BackupId;
-use hay_common::units::{show_bytes, show_span, show_time};
-use serde_json::{Value, json};
+use hay_common::units::{format_bytes, format_duration, format_time};
+use serde_json::json;
 
-use super::fields::{list, text};
-use crate::ask::confirm;
+use super::display::{optional, print, text};
 use crate::flags::BackupArgs;
-use crate::offline::{BackupDirectory, MANIFEST, Manifest, ROWS, sum};
+use crate::offline::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
+use crate::prompt::confirm;
 
 /// Polling interval while the filer writes a backup.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Takes a backup, lists the retained backups, or releases one.
-pub async fn backup(args: BackupArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn backup(args: BackupArgs, context: Context) -> Result<Exit, CommandError> {
     match (args.to, args.release) {
-        _ if args.into_volumes => into_volumes(args.keep, &context).await,
-        (Some(to), _) => make(&to, args.keep, &context).await,
+        _ if args.into_volumes => back_up_to_volumes(args.keep, &context).await,
+        (Some(to), _) => back_up_to_directory(&to, args.keep, &context).await,
         (None, Some(id)) => release(id, (args.dry_run, args.yes), &context).await,
-        (None, None) => show(&context).await,
+        (None, None) => list(&context).await,
     }
+}
+
+async fn find(id: BackupId, context: &Context) -> Result<Option<api::Backup>, CommandError> {
+    Ok(context.client.backups().await?.backups.into_iter().find(|backup| backup.id == id))
 }
 
 /// Releases a backup. An unknown id counts as already released and needs no confirmation.
-async fn release(id: BackupId, (dry_run, yes): (bool, bool), context: &Context) -> Result<Exit, Stop> {
-    let (id, kept) = (id.to_string(), context.client.backups().await?);
-    let found = list(&kept, &["backups"]).iter().find(|backup| text(backup, "id") == id);
-    if let Some(backup) = found.filter(|_| !dry_run) {
-        let question = format!("Release backup {id} of {}? Then {}.", text(backup, "taken"), loss(backup));
-        let unasked = "what only this backup refers to can't be had back, and there is no terminal to ask on: add --yes";
-        confirm(yes, &question, unasked, "nothing was released")?;
-        context.client.release_backup(&id).await?;
+async fn release(
+    id: BackupId,
+    (dry_run, yes): (bool, bool),
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let found = find(id, context).await?;
+    if let Some(backup) = found.as_ref().filter(|_| !dry_run) {
+        let question =
+            format!("Release backup {id}, taken {}? This {}.", text(&backup.taken), consequence(backup));
+        let no_terminal = "releasing a backup permanently deletes the data that only it references, and there is no terminal to confirm on; add --yes";
+        confirm(yes, &question, no_terminal, "the backup was not released")?;
+        context.client.release_backup(id).await?;
     }
-    if context.out.json() {
-        context.out.value(&match dry_run {
-            true => json!({ "dry_run": true, "would_release": found }),
-            false => json!({ "released": id }),
-        })?;
-        return Ok(Exit::Ok);
-    }
-    context.out.line(match found {
-        None => format!("backup {id} is not kept: there is nothing to release"),
+    let result = match dry_run {
+        true => json!({ "dry_run": true, "would_release": found }),
+        false => json!({ "released": id }),
+    };
+    print(context.out, &result, |_| match &found {
+        None => format!("backup {id} does not exist or was already released"),
         Some(backup) if dry_run => {
-            format!("backup {id} of {} would be released: then {}", text(backup, "taken"), loss(backup))
+            format!("would release backup {id}, taken {}; this {}", text(&backup.taken), consequence(backup))
         }
-        Some(_) => format!("backup {id} is released: what only it referred to goes in its time"),
-    })?;
-    Ok(Exit::Ok)
+        Some(_) => {
+            format!("released backup {id}; garbage collection will delete the data that only it referenced")
+        }
+    })
 }
 
 /// Describes the data that releasing `backup` would permanently delete.
-fn loss(backup: &Value) -> String {
-    let is_in_volumes = backup.get("in_volumes").and_then(Value::as_bool) == Some(true);
-    let more = match backup.get("left_s").and_then(Value::as_u64) {
+fn consequence(backup: &api::Backup) -> String {
+    let more = match backup.remaining_s {
         // Only a backup that the metadata was restored from has no expiry. It is all that protects contents
         // stored after it.
-        None => ", and so may be what was stored after it and has no name",
-        Some(_) if is_in_volumes => ", and so is the backup itself",
+        None => ", and possibly unreferenced data that was stored after it",
+        Some(_) if backup.in_volumes => ", and the backup itself",
         Some(_) => "",
     };
-    format!("what only it refers to is deleted{more}")
+    format!("deletes the data that only this backup references{more}")
 }
 
-async fn show(context: &Context) -> Result<Exit, Stop> {
-    let kept = context.client.backups().await?;
+async fn list(context: &Context) -> Result<Exit, CommandError> {
+    let retained = context.client.backups().await?;
     if context.out.json() {
-        context.out.value(&kept)?;
+        context.out.value(&json!(retained))?;
         return Ok(Exit::Ok);
     }
-    for backup in list(&kept, &["backups"]) {
-        let left = match backup.get("left_s").and_then(Value::as_u64) {
-            Some(left) => format!("kept for {} more", show_span(left * 1_000)),
-            None => "kept until it is released".to_owned(),
+    for backup in &retained.backups {
+        let retention = match backup.remaining_s {
+            Some(seconds) => format!("expires in {}", format_duration(seconds * 1_000)),
+            None => "kept until released".to_owned(),
         };
-        let is_source = backup.get("restored_from").and_then(Value::as_bool) == Some(true);
-        let source = if is_source { "; the metadata came from it" } else { "" };
-        let is_in_volumes = backup.get("in_volumes").and_then(Value::as_bool) == Some(true);
-        let place = if is_in_volumes { "; it is in the volumes" } else { "" };
+        let source = if backup.restored_from { "; the metadata was restored from it" } else { "" };
+        let location = if backup.in_volumes { "; stored in volumes" } else { "" };
         context.out.line(format_args!(
-            "{}  {}  {left}{source}{place}",
-            text(backup, "id"),
-            text(backup, "taken")
+            "{}  {}  {retention}{source}{location}",
+            backup.id,
+            text(&backup.taken)
         ))?;
     }
     Ok(Exit::Ok)
 }
 
-fn told(path: &Path) -> impl Fn(std::io::Error) -> Stop {
-    move |error| Stop::local(format!("{}: {error}", path.display()))
+fn io_error(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
+    move |error| CommandError::local(format!("{}: {error}", path.display()))
 }
 
-async fn make(to: &Path, keep: Duration, context: &Context) -> Result<Exit, Stop> {
-    let _directory = BackupDirectory::create(to).map_err(told(to))?;
-    let cluster = context.client.cluster().await?;
-    let id = BackupId::from_random(context.client.random().u128()).to_string();
+/// Starts a backup and runs `transfer`. If either fails, releases the backup, so that it pins no contents and
+/// any parts stored in volumes are deleted.
+async fn with_backup<T>(
+    id: BackupId,
+    keep: Duration,
+    context: &Context,
+    transfer: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
+    let result = match context.client.begin_backup(id, keep.as_secs()).await {
+        Ok(()) => transfer.await,
+        Err(error) => Err(error.into()),
+    };
+    if result.is_err() {
+        let _ = context.client.release_backup(id).await;
+    }
+    result
+}
+
+async fn back_up_to_directory(to: &Path, keep: Duration, context: &Context) -> Result<Exit, CommandError> {
+    let _directory = BackupDirectory::create(to).map_err(io_error(to))?;
+    let cluster = optional(context.client.cluster_status().await?.cluster);
+    let id = BackupId::from_random(context.client.random().u128());
     // Compute the expiry before the backup starts, so that it errs on the early side.
     let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-    let kept_until = Some(show_time(context.clock.wall_ms().saturating_add(keep_ms)));
-    let made = async {
-        context.client.begin_backup(&id, keep.as_secs()).await?;
-        fetch(to, &id, context).await
+    let kept_until = Some(format_time(context.clock.wall_ms().saturating_add(keep_ms)));
+    let (bytes, taken) = with_backup(id, keep, context, download(to, id, context)).await?;
+    let sha256 = hex::encode(sha256_file(&to.join(ROWS))?);
+    let manifest = Manifest {
+        format: 1,
+        id: id.to_string(),
+        cluster,
+        taken,
+        kept_until,
+        bytes,
+        sha256,
+        master_key: None,
     };
-    let (bytes, taken) = match made.await {
-        Ok(made) => made,
-        Err(stop) => {
-            // Release the failed backup so that it pins no contents.
-            let _ = context.client.release_backup(&id).await;
-            return Err(stop);
-        }
-    };
-    let sha256 = hex::encode(sum(&to.join(ROWS))?);
-    let cluster = text(&cluster, "cluster");
-    let manifest = Manifest { format: 1, id, cluster, taken, kept_until, bytes, sha256, master_key: None };
-    let written = serde_json::to_vec_pretty(&manifest).map_err(std::io::Error::from)?;
+    let encoded = serde_json::to_vec_pretty(&manifest).map_err(std::io::Error::from)?;
     // The manifest is written last and marks the backup as complete.
     let path = to.join(MANIFEST);
-    atomic_publish(&RealDisk, &path, &[&written[..], b"\n"].concat()).map_err(told(&path))?;
+    atomic_publish(&RealDisk, &path, &[&encoded[..], b"\n"].concat()).map_err(io_error(&path))?;
     if context.out.json() {
         context.out.value(&manifest)?;
     } else {
         context.out.line(format_args!(
-            "backup {} of {} is in {}: {}. What it refers to is kept for {}",
-            manifest.id,
+            "wrote backup {id} ({}, taken {}) to {}; the data it references is kept for {}",
+            format_bytes(bytes),
             manifest.taken,
             to.display(),
-            show_bytes(bytes),
-            show_span(keep_ms)
+            format_duration(keep_ms)
         ))?;
     }
     Ok(Exit::Ok)
 }
 
 /// Takes a backup and stores it in the cluster's own volumes.
-async fn into_volumes(keep: Duration, context: &Context) -> Result<Exit, Stop> {
-    let id = BackupId::from_random(context.client.random().u128()).to_string();
-    let made = async {
-        context.client.begin_backup(&id, keep.as_secs()).await?;
-        store(&id, context).await
-    };
-    let (found, stored) = match made.await {
-        Ok(made) => made,
-        Err(stop) => {
-            // Releasing the backup also deletes the parts stored so far.
-            let _ = context.client.release_backup(&id).await;
-            return Err(stop);
-        }
-    };
-    let (taken, bytes) =
-        (text(&found, "taken"), found.get("bytes").and_then(Value::as_u64).unwrap_or_default());
-    if context.out.json() {
-        let sha256 = text(&found, "sha256");
-        context.out.value(&json!({
-            "id": id,
-            "taken": taken,
-            "bytes": bytes,
-            "sha256": sha256,
-            "volumes": stored.volumes,
-            "master_key": stored.master_key,
-        }))?;
-    } else {
-        let volumes: Vec<String> = stored.volumes.iter().map(ToString::to_string).collect();
-        context.out.line(format_args!(
-            "backup {id} of {taken} is in the volumes {}: {}. It is kept for {}, with what it refers to. `hay filer find-backup` finds it there when \
-             all filers are lost",
-            volumes.join(", "),
-            show_bytes(bytes),
-            show_span(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))
-        ))?;
-        if let Some(master) = stored.master_key {
-            context.out.line(format_args!(
-                "it is encrypted, and opens with master key {master} alone: keep that for as long"
-            ))?;
-        }
+async fn back_up_to_volumes(keep: Duration, context: &Context) -> Result<Exit, CommandError> {
+    let id = BackupId::from_random(context.client.random().u128());
+    let (backup, location) = with_backup(id, keep, context, store_in_volumes(id, context)).await?;
+    let bytes = backup.bytes.unwrap_or_default();
+    let result = json!({
+        "id": id,
+        "taken": backup.taken,
+        "bytes": bytes,
+        "sha256": backup.sha256,
+        "volumes": location.volumes,
+        "master_key": location.master_key,
+    });
+    let mut lines = vec![format!(
+        "stored backup {id} ({}, taken {}) in volumes {}; it is kept for {} with the data it references. \
+         If all filers are lost, recover it with `hay filer find-backup`",
+        format_bytes(bytes),
+        text(&backup.taken),
+        joined(&location.volumes),
+        format_duration(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))
+    )];
+    if let Some(key) = location.master_key {
+        lines.push(format!(
+            "the backup is encrypted with master key {key}; keep that key as long as the backup"
+        ));
     }
-    Ok(Exit::Ok)
+    print(context.out, &result, |_| lines.join("\n"))
 }
 
 /// The volumes that hold a backup's parts, and the master key that encrypts them.
 #[derive(Default)]
-struct Stored {
-    volumes: BTreeSet<u64>,
+struct Location {
+    volumes: BTreeSet<VolumeId>,
     master_key: Option<String>,
 }
 
-/// Stores a backup in volumes, part by part. Returns the filer's description of it and its location.
-async fn store(id: &str, context: &Context) -> Result<(Value, Stored), Stop> {
-    let found = written(id, context).await?;
-    let bytes = found.get("bytes").and_then(Value::as_u64).unwrap_or_default();
+/// Stores a backup in volumes, part by part.
+async fn store_in_volumes(id: BackupId, context: &Context) -> Result<(api::Backup, Location), CommandError> {
+    let backup = wait_for_export(id, context).await?;
+    let bytes = backup.bytes.unwrap_or_default();
     let progress = if context.out.json() { Progress::hidden() } else { Progress::new("backup") };
     progress.expect(bytes);
-    let (mut stored, mut masters) = (Stored::default(), BTreeSet::new());
+    let (mut location, mut master_keys) = (Location::default(), BTreeSet::new());
     // The manifest (`None`) is stored last and marks the backup as complete.
-    for part in (1..=BackupPart::count(bytes)).map(Some).chain([None]) {
-        let answer = context.client.store_backup_part(id, part).await?;
-        stored.volumes.extend(answer.get("volume").and_then(Value::as_u64));
-        stored.master_key = answer.get("master_key").and_then(Value::as_str).map(str::to_owned);
-        masters.insert(stored.master_key.clone());
-        if masters.len() > 1 {
+    for number in (1..=BackupPart::count(bytes)).map(Some).chain([None]) {
+        let part = context.client.store_backup_part(id, number).await?;
+        location.volumes.insert(part.volume);
+        location.master_key.clone_from(&part.master_key);
+        master_keys.insert(part.master_key);
+        if master_keys.len() > 1 {
             // A restore would need all of these keys, but the operator is told to keep only one.
-            return Err(Stop::local(
-                "the master key was changed, or contents began to be encrypted, while the backup was made: make it anew",
+            return Err(CommandError::local(
+                "the master key changed, or encryption was enabled, during the backup; take a new backup",
             ));
         }
-        progress.advance(answer.get("bytes").and_then(Value::as_u64).unwrap_or_default());
+        progress.advance(part.bytes.into());
     }
     progress.finish();
     // Reading at the end lets the filer delete its export file. Errors do not matter: the backup is complete,
     // and the file is removed eventually.
-    let _ = context.client.backup_rows(id, bytes).await;
-    Ok((found, stored))
+    let _ = context.client.read_backup(id, bytes).await;
+    Ok((backup, location))
 }
 
-/// Waits until the filer has exported the backup, and returns the filer's description of it.
-async fn written(id: &str, context: &Context) -> Result<Value, Stop> {
+/// Waits until the filer has exported the backup.
+async fn wait_for_export(id: BackupId, context: &Context) -> Result<api::Backup, CommandError> {
     loop {
-        let kept = context.client.backups().await?;
-        let is_it = |backup: &&Value| text(backup, "id") == id;
-        let Some(found) = list(&kept, &["backups"]).iter().find(is_it) else {
-            return Err(Stop::local(format!("backup {id} was released while it was made")));
+        let Some(backup) = find(id, context).await? else {
+            return Err(CommandError::local(format!("backup {id} was released while it was in progress")));
         };
-        if let Some(problem) = found.get("problem").and_then(Value::as_str) {
-            return Err(Stop::local(problem));
+        if let Some(problem) = backup.problem {
+            return Err(CommandError::local(problem));
         }
-        if found.get("bytes").is_some_and(Value::is_u64) {
-            return Ok(found.clone());
+        if backup.bytes.is_some() {
+            return Ok(backup);
         }
-        if found.get("coming").and_then(Value::as_bool) != Some(true) {
-            return Err(Stop::local("another filer leads now, and has no part of this backup: make it anew"));
+        if !backup.in_progress {
+            return Err(CommandError::local("the filer leader changed during the backup; take a new backup"));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Downloads and verifies a backup. Returns its size in bytes and the time it was taken.
-async fn fetch(to: &Path, id: &str, context: &Context) -> Result<(u64, String), Stop> {
-    let found = written(id, context).await?;
-    let bytes = found.get("bytes").and_then(Value::as_u64).unwrap_or_default();
+async fn download(to: &Path, id: BackupId, context: &Context) -> Result<(u64, String), CommandError> {
+    let backup = wait_for_export(id, context).await?;
+    let bytes = backup.bytes.unwrap_or_default();
     let progress = if context.out.json() { Progress::hidden() } else { Progress::new("backup") };
     progress.expect(bytes);
     let path = to.join(ROWS);
     let mut options = std::fs::File::options();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(&path).map_err(told(&path))?;
-    let mut done = 0;
+    let mut file = options.write(true).create_new(true).mode(0o600).open(&path).map_err(io_error(&path))?;
+    let mut offset = 0;
     loop {
-        let piece = context.client.backup_rows(id, done).await?;
+        let piece = context.client.read_backup(id, offset).await?;
         if piece.is_empty() {
             break;
         }
-        file.write_all(&piece).map_err(told(&path))?;
-        done += piece.len() as u64;
+        file.write_all(&piece).map_err(io_error(&path))?;
+        offset += piece.len() as u64;
         progress.advance(piece.len() as u64);
     }
     progress.finish();
-    file.sync_all().map_err(told(&path))?;
-    if done != bytes || hex::encode(sum(&path)?) != text(&found, "sha256") {
-        return Err(Stop::local("what came is not what the filer has written: make the backup anew"));
+    file.sync_all().map_err(io_error(&path))?;
+    if offset != bytes || Some(hex::encode(sha256_file(&path)?)) != backup.sha256 {
+        return Err(CommandError::local(
+            "the downloaded backup does not match the filer's size and checksum; take a new backup",
+        ));
     }
-    Ok((bytes, text(&found, "taken")))
+    Ok((bytes, text(&backup.taken)))
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-    use hay_command::Output;
-    use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use serde_json::Value;
 
     use super::*;
-    use crate::flags::{Cli, Command, FilerCommand};
+    use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, merged, parse, parse_command, uuid};
+    use crate::flags::{Command, FilerCommand};
+
+    const ID: &str = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
+
+    fn sample_backup(overrides: Value) -> Value {
+        let backup =
+            json!({ "id": ID, "taken": TIME, "restored_from": false, "coming": false, "in_volumes": false });
+        merged(backup, overrides)
+    }
 
     #[tokio::test]
-    async fn a_backup_is_looked_at_before_it_is_released() {
-        let id = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
-        let kept = json!({ "backups": [{ "id": id, "left_s": 60 }] });
-        let others = json!({ "backups": [{ "id": "another", "left_s": 60 }] });
-        // The id is case-insensitive.
-        let typed = id.to_uppercase();
-        for (flag, kept, requests) in [("--dry-run", &kept, 1), ("--yes", &others, 1), ("--yes", &kept, 2)] {
-            let answers =
-                [answer("200 OK", "", kept.to_string().as_bytes()), answer("204 No Content", "", b"")];
-            let (client, log) = play(answers.into_iter().map(Act::Answer).collect()).await;
-            let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-            let typed = Cli::parse_from(["hay", "filer", "backup", "--release", &typed, flag]);
-            let Command::Filer(FilerCommand::Backup(args)) = typed.command else { panic!("another command") };
-            assert_eq!(backup(args, context).await, Ok(Exit::Ok));
-            let log = log.lock();
-            let asked = ["GET /api/nfs/backups ".to_owned(), format!("DELETE /api/nfs/backups/{id} ")];
-            assert_eq!(log.len(), requests, "{flag}");
-            assert!(log.iter().zip(asked).all(|(log, asked)| log.head.starts_with(&asked)), "{log:?}");
+    async fn release_looks_up_the_backup_first() {
+        let retained = json!({ "backups": [sample_backup(json!({ "left_s": 60 }))] });
+        let others = json!({ "backups": [sample_backup(json!({ "id": uuid(1), "left_s": 60 }))] });
+        let expected = ["GET /api/nfs/backups".to_owned(), format!("DELETE /api/nfs/backups/{ID}")];
+        for (flag, list, count) in
+            [("--dry-run", &retained, 1), ("--yes", &others, 1), ("--yes", &retained, 2)]
+        {
+            let gateway = MockGateway::start([list.clone(), NO_CONTENT]).await;
+            // The id is case-insensitive.
+            let command = parse_command(&["filer", "backup", "--release", &ID.to_uppercase(), flag]);
+            let Command::Filer(FilerCommand::Backup(args)) = command else { panic!("wrong command") };
+            assert_eq!(backup(args, gateway.context()).await, Ok(Exit::Ok));
+            assert_eq!(gateway.requests(), expected[..count], "{flag}");
         }
     }
 
     #[test]
-    fn what_goes_with_a_backup_is_said() {
-        let told = |left_s: Option<u64>, in_volumes: bool| {
-            loss(&json!({ "left_s": left_s, "in_volumes": in_volumes }))
+    fn release_describes_what_is_deleted() {
+        let describe = |remaining_s: Option<u64>, in_volumes: bool| {
+            consequence(&parse(sample_backup(json!({ "left_s": remaining_s, "in_volumes": in_volumes }))))
         };
-        assert_eq!(told(Some(60), false), "what only it refers to is deleted");
-        assert!(told(Some(60), true).ends_with("so is the backup itself"));
-        assert!(told(None, true).ends_with("what was stored after it and has no name"));
+        assert_eq!(describe(Some(60), false), "deletes the data that only this backup references");
+        assert!(describe(Some(60), true).ends_with("and the backup itself"));
+        assert!(describe(None, true).ends_with("unreferenced data that was stored after it"));
     }
 
     #[tokio::test]
-    async fn a_backup_in_the_volumes_opens_with_one_master_key() {
+    async fn backup_in_volumes_requires_a_single_master_key() {
         let (old, new) = (Some("old"), Some("new"));
-        for (masters, is_good) in
+        for (keys, succeeds) in
             [([old, old], true), ([None, None], true), ([old, new], false), ([None, new], false)]
         {
-            let kept = json!({ "backups": [{ "id": "b", "bytes": 10 }] });
-            let parts = masters.map(|master| json!({ "volume": 1, "bytes": 10, "master_key": master }));
-            let answers = [kept].into_iter().chain(parts).chain([json!("the rows")]);
-            let acts = answers.map(|told| Act::Answer(answer("200 OK", "", told.to_string().as_bytes())));
-            let (client, _) = play(acts.collect()).await;
-            let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-            let stored = store("b", &context).await.map(|(_, stored)| stored.master_key);
-            assert_eq!(stored.ok(), is_good.then(|| masters[0].map(str::to_owned)), "{masters:?}");
+            let list = json!({ "backups": [sample_backup(json!({ "bytes": 10 }))] });
+            let parts = keys.map(|key| json!({ "volume": 1, "bytes": 10, "master_key": key }));
+            let gateway =
+                MockGateway::start([list].into_iter().chain(parts).chain([json!("the rows")])).await;
+            let stored = store_in_volumes(ID.parse().unwrap(), &gateway.context()).await;
+            let key = stored.ok().map(|(_, location)| location.master_key);
+            assert_eq!(key, succeeds.then(|| keys[0].map(str::to_owned)), "{keys:?}");
         }
     }
 }

@@ -1,25 +1,33 @@
 //! `hay chunking …`.
 
-use hay_command::{Context, Exit, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
 use hay_http_client::remote::RemotePath;
 
-use super::encryption::{say, say_all};
+use super::display::{print, text};
+use super::policies::{policy_line, with_policy_table};
 use crate::flags::ChunkingCommand;
 
 /// Sets or shows a chunking policy.
-pub async fn chunking(command: ChunkingCommand, context: Context) -> Result<Exit, Stop> {
+pub async fn chunking(command: ChunkingCommand, context: Context) -> Result<Exit, CommandError> {
     let (ChunkingCommand::Set { path, .. } | ChunkingCommand::Show { path }) = &command;
     let path = RemotePath::parse(path)?;
-    let about = |error| Stop::from(error).about(&path.shown());
+    let with_path = |error| CommandError::from(error).about(&path.shown());
+    let line = |policy: &api::EffectiveChunking| {
+        policy_line(&policy.path, policy.chunking.as_str(), policy.set_on.as_deref())
+    };
     match command {
         ChunkingCommand::Set { chunking, .. } => {
-            let mode = chunking.map(|chunking| chunking.as_str());
-            let told = context.client.set_chunking(&path, mode).await.map_err(about)?;
-            say(&told, "chunking", context.out)
+            print(context.out, &context.client.set_chunking(&path, chunking).await.map_err(with_path)?, line)
         }
         ChunkingCommand::Show { .. } => {
-            let told = context.client.chunking(&path).await.map_err(about)?;
-            say_all(&told, "chunking", context.out)
+            let policy = context.client.chunking(&path).await.map_err(with_path)?;
+            let row = |set: &api::DirectoryChunking| {
+                [text(&set.path), text(set.chunking.as_str()), text(&set.since)]
+            };
+            print(context.out, &policy, |policy| {
+                with_policy_table(line(policy), "CHUNKING", &policy.directories, row)
+            })
         }
     }
 }

@@ -1,328 +1,332 @@
 //! `hay cluster status`.
 
-use hay_command::{Context, Exit, Output, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
 use hay_common::text::shown;
-use hay_common::units::{show_span, show_time};
+use hay_common::units::{counted, format_bytes, format_duration, format_time};
 use hay_http_client::ApiError;
-use serde_json::Value;
 
-use super::fields::{at, list, size, table, text};
-use super::members::lacks;
-
-/// The state of a cluster that accepts requests and can read all of its data.
-const READY: &str = "ready";
+use super::display::{joined, optional, optional_size, print, table_of, text};
+use super::members::lag;
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is not ready or some
 /// data is unreadable.
-pub async fn cluster_status(context: Context) -> Result<Exit, Stop> {
-    let status = match context.client.cluster().await {
+pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
+    let status = match context.client.cluster_status().await {
         Ok(status) => status,
-        Err(error @ ApiError::Refused { status: 503 | 504, .. }) => {
-            return Err(unknown(error, &context).await);
+        Err(error @ ApiError::Server { status: 503 | 504, .. }) => {
+            return Err(with_readiness(error, &context).await);
         }
         Err(error) => return Err(error.into()),
     };
-    if context.out.json() {
-        context.out.value(&status)?;
-    } else {
-        print(context.out, &status)?;
-    }
-    Ok(if readiness(&status) == READY { Exit::Ok } else { Exit::Failed })
+    print(context.out, &status, status_text)?;
+    Ok(if status.ready && !status.degraded { Exit::Ok } else { Exit::Failed })
 }
 
 /// Adds the gateway's public readiness report to `error`. The status needs a filer for authentication, so it
 /// is unavailable when the filers are down.
-async fn unknown(error: ApiError, context: &Context) -> Stop {
+async fn with_readiness(error: ApiError, context: &Context) -> CommandError {
     let readiness = context.client.ready().await.err();
-    let told = readiness.map(|readiness| format!("{error}; {readiness}"));
-    let stop = Stop::from(error);
-    Stop { message: told.unwrap_or(stop.message), ..stop }
+    let message = readiness.map(|readiness| format!("{error}; {readiness}"));
+    let error = CommandError::from(error);
+    CommandError { message: message.unwrap_or(error.message), ..error }
 }
 
-fn print(out: Output, status: &Value) -> std::io::Result<()> {
-    for line in summary(status) {
-        out.line(format_args!("{line}"))?;
-    }
-    let mut nodes = table(&["VOLUME SERVER", "ADDRESS", "ALIVE", "TIER", "VOLUMES", "FREE", "OF"]);
-    for node in list(status, &["nodes"]) {
-        nodes.add_row([
-            text(node, "node"),
-            text(node, "address"),
-            yes(node, "alive"),
-            text(node, "tier"),
-            text(node, "volumes"),
-            size(node, "free_bytes"),
-            size(node, "total_bytes"),
-        ]);
-    }
-    let mut tenants = table(&["TENANT", "FILES", "DIRECTORIES", "LOGICAL SIZE"]);
-    for tenant in list(status, &["filer", "tenants"]) {
-        tenants.add_row([
-            text(tenant, "name"),
-            text(tenant, "files"),
-            text(tenant, "directories"),
-            size(tenant, "logical_bytes"),
-        ]);
-    }
-    out.line(format_args!("\n{}", members("MASTER", list(status, &["masters"])).trim_fmt()))?;
-    out.line(format_args!("\n{}", members("FILER", list(status, &["filers"])).trim_fmt()))?;
-    out.line(format_args!("\n{}", nodes.trim_fmt()))?;
-    for line in without_new_volumes(status) {
-        out.line(format_args!("{line}"))?;
-    }
-    let Some(filer) = at(status, &["filer"]).filter(|filer| filer.is_object()) else { return Ok(()) };
-    out.line(format_args!("\n{}", tenants.trim_fmt()))?;
-    out.line(format_args!(
-        "\nmetadata    {} contents owned, {} references, {} copies ({}), {} to be collected; {} index",
-        text(filer, "contents_owned"),
-        text(filer, "references"),
-        text(filer, "copies"),
-        size(filer, "copy_bytes"),
-        text(filer, "delete_queue"),
-        text(filer, "path_index_mode")
-    ))?;
-    let mut lines = [staging, garbage, merger, reconciler].into_iter().flat_map(|part| part(filer));
-    lines.try_for_each(|line| out.line(format_args!("{line}")))
-}
-
-/// Status lines for small contents staged in the metadata.
-fn staging(filer: &Value) -> Vec<String> {
-    let Some(staging) = filer.get("staging").filter(|staging| staging.is_object()) else { return Vec::new() };
-    let takes = match staging.get("bytes_max").and_then(Value::as_u64) {
-        None | Some(0) => "new ones go to volumes at once".to_owned(),
-        Some(_) => format!("new ones up to {} come here first", size(staging, "bytes_max")),
-    };
-    let (contents, bytes) = (text(staging, "contents"), size(staging, "bytes"));
-    let mut lines =
-        vec![format!("staged      {contents} contents ({bytes}) wait to be packed into volumes; {takes}")];
-    if let Some(problem) = staging.get("problem").and_then(Value::as_str) {
-        lines.push(format!("            they can't be packed yet: {}", shown(problem)));
-    }
-    lines
-}
-
-/// Status lines for garbage collection.
-fn garbage(filer: &Value) -> Vec<String> {
-    let Some(garbage) = filer.get("garbage").filter(|garbage| garbage.is_object()) else { return Vec::new() };
-    let number = |of: &Value, name: &str| of.get(name).and_then(Value::as_u64);
-    let count = |of: &Value, name: &str| number(of, name).unwrap_or(0);
-    let Some(grace_ms) = number(garbage, "grace_ms") else {
-        return vec!["garbage     is not collected by this filer".to_owned()];
-    };
-    let oldest = number(garbage, "oldest_ms").map(|ms| format!(", the oldest for {}", show_span(ms)));
-    let mut lines = vec![format!(
-        "garbage     {} contents wait for {}{}; {} ({}) are being deleted, {} ({}) are gone",
-        count(filer, "delete_queue"),
-        show_span(grace_ms),
-        oldest.unwrap_or_default(),
-        count(garbage, "condemned"),
-        size(garbage, "condemned_bytes"),
-        count(garbage, "gone"),
-        size(garbage, "gone_bytes"),
-    )];
-    if let Some(problem) = garbage.get("problem").and_then(Value::as_str) {
-        lines.push(format!(
-            "            {} can't be deleted yet: {}",
-            count(garbage, "hindered"),
-            shown(problem)
-        ));
-    }
-    lines
-}
-
-/// Status lines for the job that merges duplicate copies across tenants.
-fn merger(filer: &Value) -> Vec<String> {
-    let Some(merger) = filer.get("merger").filter(|merger| merger.is_object()) else { return Vec::new() };
-    let pass = match merger.get("ended_ms").and_then(Value::as_u64) {
-        _ if merger.get("running") == Some(&Value::Bool(true)) => {
-            format!("has looked at {} of {} copies", text(merger, "looked"), text(filer, "copies"))
-        }
-        Some(ended_ms) => format!("last came to its end at {}", show_time(ended_ms)),
-        None => "has not gone through the copies since this filer's start".to_owned(),
-    };
-    let (joined, bytes) = (text(merger, "joined"), size(merger, "joined_bytes"));
-    let mut lines = vec![format!("merger      {pass}; {joined} equal copies ({bytes}) gave way to others")];
-    if let Some(problem) = merger.get("problem").and_then(Value::as_str) {
-        lines.push(format!("            its last pass broke off: {}", shown(problem)));
-    }
-    lines
-}
-
-/// Status line for the consistency check between volumes and metadata.
-fn reconciler(filer: &Value) -> Vec<String> {
-    let Some(told) = filer.get("reconciler").filter(|told| told.is_object()) else { return Vec::new() };
-    let Some(last_ms) = told.get("last_ms").and_then(Value::as_u64) else {
-        return vec!["reconciler  was not asked since this filer's start (`hay fsck --cluster`)".to_owned()];
-    };
-    let [needles, strays, removed, copies, lost] =
-        ["needles", "strays", "removed", "copies", "lost"].map(|name| text(told, name));
-    vec![format!(
-        "reconciler  until {}: of {needles} needles {strays} were nobody's and {removed} deleted; of {copies} copies {lost} were lost",
-        show_time(last_ms)
-    )]
-}
-
-fn members(kind: &str, members: &[Value]) -> comfy_table::Table {
-    let mut rows = table(&[kind, "ADDRESS", "LEADER", "VOTER", "LACKS"]);
-    for member in members {
-        rows.add_row([
-            text(member, "id"),
-            text(member, "address"),
-            yes(member, "leader"),
-            yes(member, "voter"),
-            lacks(member),
-        ]);
-    }
-    rows
-}
-
-fn summary(status: &Value) -> Vec<String> {
-    let volumes = at(status, &["volumes"]).unwrap_or(&Value::Null);
-    let mut lines = vec![
-        format!("cluster     {}", text(status, "cluster")),
-        format!("state       {}", readiness(status)),
-        format!("durability  {}", text(status, "durability")),
-        format!("replicas    {}", text(status, "replicas")),
-        format!(
-            "volumes     {} writable, {} sealed, {} being created",
-            text(volumes, "writable"),
-            text(volumes, "sealed"),
-            text(volumes, "creating")
-        ),
+fn status_text(status: &api::ClusterStatus) -> String {
+    let servers = status.nodes.as_deref().unwrap_or_default();
+    let mut server_lines = vec![server_table(servers)];
+    server_lines.extend(excluded_servers(servers));
+    let mut sections = vec![
+        summary(status).join("\n"),
+        member_table("MASTER", status.masters.as_deref().unwrap_or_default()),
+        member_table("FILER", status.filers.as_deref().unwrap_or_default()),
+        server_lines.join("\n"),
     ];
-    if let Some(lacking) =
-        volumes.get("lacking_copies").and_then(Value::as_u64).filter(|lacking| *lacking > 0)
+    if let Some(filer) = &status.filer {
+        sections.push(table_of(
+            ["TENANT", "FILES", "DIRECTORIES", "LOGICAL SIZE"],
+            &filer.tenants,
+            |tenant| {
+                let usage = &tenant.usage;
+                [
+                    text(&usage.name),
+                    text(usage.files),
+                    text(usage.directories),
+                    format_bytes(usage.logical_bytes),
+                ]
+            },
+        ));
+        let parts = [metadata_lines, staging_lines, gc_lines, merger_lines, reconciler_lines];
+        sections.push(parts.iter().flat_map(|lines| lines(filer)).collect::<Vec<_>>().join("\n"));
+    }
+    sections.join("\n\n")
+}
+
+fn summary(status: &api::ClusterStatus) -> Vec<String> {
+    let counts = status.volumes.as_ref();
+    let states = counts.map(|counts| {
+        format!("{} writable, {} sealed, {} being created", counts.writable, counts.sealed, counts.creating)
+    });
+    let mut lines = vec![
+        format!("cluster     {}", optional(status.cluster)),
+        format!("state       {}", readiness(status)),
+        format!("durability  {}", optional(status.durability.as_ref())),
+        format!("replicas    {}", optional(status.replicas)),
+        format!("volumes     {}", optional(states)),
+    ];
+    if let Some(api::VolumeCounts {
+        under_replicated: Some(count @ 1..),
+        under_replicated_sample: sample,
+        ..
+    }) = counts
     {
-        let first: Vec<String> =
-            list(volumes, &["lacking_copies_first"]).iter().map(ToString::to_string).collect();
-        let more = if lacking > first.len() as u64 { ", …" } else { "" };
+        let ellipsis = if *count as usize > sample.len() { ", …" } else { "" };
+        let ids = joined(sample);
         lines.push(format!(
-            "            {lacking} lack copies: {}{more} (`hay volume repair --all`)",
-            first.join(", ")
+            "            {count} under-replicated: {ids}{ellipsis} (run `hay volume repair --all`)"
         ));
     }
-    let warnings = list(status, &["warnings"]).iter().filter_map(Value::as_str);
-    lines.extend(warnings.map(|warning| format!("warning     {}", shown(warning))));
-    lines.extend(["masters", "filers"].into_iter().flat_map(|group| unheard(status, group)));
+    lines.extend(status.warnings.iter().flatten().map(|warning| format!("warning     {}", shown(warning))));
+    for (group, members) in [("masters", &status.masters), ("filers", &status.filers)] {
+        lines.extend(members.iter().flatten().filter_map(|member| {
+            let problem = shown(member.problem.as_deref()?);
+            Some(format!("warning     {group}: {} is not responding: {problem}", text(&member.address)))
+        }));
+    }
     lines
 }
 
-/// Warnings for the members that their leader cannot reach.
-fn unheard(status: &Value, group: &str) -> Vec<String> {
-    let line = |member: &Value| {
-        let problem = member.get("problem").and_then(Value::as_str)?;
-        Some(format!("warning     {group}: {} does not answer: {}", text(member, "address"), shown(problem)))
-    };
-    list(status, &[group]).iter().filter_map(line).collect()
+fn readiness(status: &api::ClusterStatus) -> String {
+    match (status.ready, status.degraded) {
+        (true, false) => "ready".to_owned(),
+        (true, true) => "degraded (some data is unreadable; see the warnings)".to_owned(),
+        (false, _) => {
+            let reason = |part: &api::NotReady| format!("{}: {}", text(&part.role), text(&part.reason));
+            format!("not ready ({})", status.not_ready.iter().map(reason).collect::<Vec<_>>().join("; "))
+        }
+    }
+}
+
+fn member_table(kind: &str, members: &[api::RaftMember]) -> String {
+    table_of([kind, "ADDRESS", "LEADER", "VOTER", "LAG"], members, |member| {
+        [
+            text(&member.id),
+            text(&member.address),
+            yes_or_no(member.leader),
+            yes_or_no(member.voter),
+            lag(member),
+        ]
+    })
+}
+
+fn server_table(servers: &[api::VolumeServer]) -> String {
+    table_of(
+        ["VOLUME SERVER", "ADDRESS", "ALIVE", "TIER", "VOLUMES", "FREE", "CAPACITY"],
+        servers,
+        |server| {
+            [
+                text(server.node),
+                text(&server.address),
+                optional(server.alive.map(yes_or_no)),
+                text(&server.tier),
+                optional(server.volumes),
+                optional_size(server.free_bytes),
+                optional_size(server.total_bytes),
+            ]
+        },
+    )
 }
 
 /// Explains why each live volume server that gets no new volumes is excluded.
-fn without_new_volumes(status: &Value) -> Vec<String> {
-    let lives = |node: &&Value| node.get("alive").and_then(Value::as_bool) == Some(true);
-    let nodes = list(status, &["nodes"]).iter().filter(lives);
-    let line = |node: &Value| {
-        let reason = node.get("no_new_volumes").and_then(Value::as_str)?;
-        Some(format!("{} gets no new volumes: {}", text(node, "address"), shown(reason)))
+fn excluded_servers(servers: &[api::VolumeServer]) -> Vec<String> {
+    let line = |server: &api::VolumeServer| {
+        Some(format!(
+            "{} gets no new volumes: {}",
+            text(&server.address),
+            shown(server.no_new_volumes.as_deref()?)
+        ))
     };
-    nodes.filter_map(line).collect()
+    servers.iter().filter(|server| server.alive == Some(true)).filter_map(line).collect()
 }
 
-fn readiness(status: &Value) -> String {
-    if status.get("ready").and_then(Value::as_bool) == Some(true) {
-        let is_degraded = status.get("degraded").and_then(Value::as_bool) == Some(true);
-        return if is_degraded { "degraded (some data is unreadable; see the warnings)" } else { READY }
-            .to_owned();
-    }
-    let reasons: Vec<String> = list(status, &["not_ready"])
-        .iter()
-        .map(|part| format!("{}: {}", text(part, "role"), text(part, "reason")))
-        .collect();
-    format!("not ready ({})", reasons.join("; "))
+fn yes_or_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
 }
 
-fn yes(value: &Value, name: &str) -> String {
-    value.get(name).and_then(Value::as_bool).map_or("-", |yes| if yes { "yes" } else { "no" }).to_owned()
+/// Returns `line`, followed by an indented line for the problem if there is one.
+fn with_problem(line: String, label: &str, problem: Option<&str>) -> Vec<String> {
+    let problem = problem.map(|problem| format!("            {label}: {}", shown(problem)));
+    [line].into_iter().chain(problem).collect()
+}
+
+fn metadata_lines(filer: &api::FilerStatus) -> Vec<String> {
+    vec![format!(
+        "metadata    {} contents, {} references, {} copies ({}), {} awaiting garbage collection; {} index",
+        filer.contents_owned,
+        filer.references,
+        filer.copies,
+        format_bytes(filer.copy_bytes),
+        filer.delete_queue,
+        text(&filer.path_index_mode)
+    )]
+}
+
+/// Status lines for small contents staged in the metadata.
+fn staging_lines(filer: &api::FilerStatus) -> Vec<String> {
+    let staging = &filer.staging;
+    let policy = match staging.bytes_max {
+        0 => "staging is disabled".to_owned(),
+        max => format!("contents up to {} are staged", format_bytes(max.into())),
+    };
+    let (contents, bytes) = (staging.contents, format_bytes(staging.bytes));
+    let line =
+        format!("staged      {contents} contents ({bytes}) waiting to be packed into volumes; {policy}");
+    with_problem(line, "packing is blocked", staging.problem.as_deref())
+}
+
+/// Status lines for garbage collection.
+fn gc_lines(filer: &api::FilerStatus) -> Vec<String> {
+    let gc = &filer.garbage;
+    let Some(grace_ms) = gc.grace_ms else {
+        return vec!["garbage     collection is not running on this filer".to_owned()];
+    };
+    let oldest = gc.oldest_ms.map(|ms| format!(" (oldest {})", format_duration(ms))).unwrap_or_default();
+    let line = format!(
+        "garbage     {} contents in the grace period of {}{oldest}; {} ({}) being deleted, {} ({}) deleted",
+        filer.delete_queue,
+        format_duration(grace_ms),
+        gc.marked,
+        format_bytes(gc.marked_bytes),
+        gc.deleted,
+        format_bytes(gc.deleted_bytes),
+    );
+    with_problem(
+        line,
+        &format!("{} blocked", counted(gc.blocked, "deletion", "deletions")),
+        gc.problem.as_deref(),
+    )
+}
+
+/// Status lines for the job that merges duplicate copies across tenants.
+fn merger_lines(filer: &api::FilerStatus) -> Vec<String> {
+    let merger = &filer.merger;
+    let pass = match merger.ended_ms {
+        _ if merger.running => format!("scanned {} of {} copies", merger.scanned, filer.copies),
+        Some(ended_ms) => format!("last pass finished at {}", format_time(ended_ms)),
+        None => "no pass has finished since this filer started".to_owned(),
+    };
+    let line = format!(
+        "merger      {pass}; {} duplicate copies ({}) merged",
+        merger.merged,
+        format_bytes(merger.merged_bytes)
+    );
+    with_problem(line, "the last pass failed", merger.problem.as_deref())
+}
+
+/// Status line for the consistency check between volumes and metadata.
+fn reconciler_lines(filer: &api::FilerStatus) -> Vec<String> {
+    let api::ReconcilerStatus { needles, orphans: api::OrphanCount(orphans), removed, copies, lost, last_ms } =
+        filer.reconciler;
+    vec![match last_ms {
+        None => "reconciler  has not run since this filer started (run `hay fsck --cluster`)".to_owned(),
+        Some(last_ms) => format!(
+            "reconciler  last ran at {}: {needles} needles checked, {orphans} orphans, {removed} deleted; \
+             {copies} copies checked, {lost} lost",
+            format_time(last_ms)
+        ),
+    }]
 }
 
 #[cfg(test)]
 mod tests {
+    use hay_common::error::ErrorCode;
+    use serde_json::{Value, json};
+
     use super::*;
-    use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
-    use serde_json::json;
+    use crate::admin::testing::{MockGateway, error_body, merged, parse, uuid};
+
+    fn filer(overrides: Value) -> api::FilerStatus {
+        parse(merged(json!(api::FilerStatus::default()), overrides))
+    }
 
     #[test]
-    fn what_an_operator_should_look_at_is_said() {
-        let status = json!({
-            "cluster": "c", "ready": true, "durability": "sync", "replicas": 2,
+    fn summary_reports_what_needs_attention() {
+        let member = |address: &str, problem: Option<&str>| json!({ "id": "1", "address": address, "leader": false, "voter": true, "problem": problem });
+        let server = |address: &str, alive: bool, reason: Option<&str>| {
+            json!({
+                "node": uuid(1), "address": address, "rack": "", "zone": "", "tier": "hot", "alive": alive,
+                "no_new_volumes": reason,
+            })
+        };
+        // `degraded` is missing, as in the response of an older server.
+        let status: api::ClusterStatus = parse(json!({
+            "cluster": uuid(9), "ready": true, "not_ready": [], "durability": "sync", "replicas": 2,
             "volumes": { "writable": 4, "sealed": 9, "creating": 0, "lacking_copies": 3, "lacking_copies_first": [4, 9] },
-            "warnings": ["--replicas is not the same"],
-            "filers": [{ "address": "f:1", "problem": null }, { "address": "f:2", "problem": "connection refused" }],
+            "warnings": ["--replicas differs"],
+            "filers": [member("f:1", None), member("f:2", Some("connection refused"))],
             "nodes": [
-                { "address": "a:1", "alive": true, "no_new_volumes": "its disk is full" },
-                { "address": "b:1", "alive": true, "no_new_volumes": null },
-                { "address": "c:1", "alive": false, "no_new_volumes": "it is not heard" },
+                server("a:1", true, Some("its disk is full")),
+                server("b:1", true, None),
+                server("c:1", false, Some("not responding")),
             ],
-        });
+            "gateway": { "version": "0.1.0", "buffer_bytes": 0, "buffer_peak_bytes": 0 },
+        }));
         let lines = summary(&status);
         assert_eq!(lines[3], "replicas    2");
-        assert_eq!(lines[5], "            3 lack copies: 4, 9, … (`hay volume repair --all`)");
-        assert_eq!(lines[6], "warning     --replicas is not the same");
-        assert_eq!(lines[7], "warning     filers: f:2 does not answer: connection refused");
-        assert_eq!(without_new_volumes(&status), ["a:1 gets no new volumes: its disk is full"]);
+        assert_eq!(lines[5], "            3 under-replicated: 4, 9, … (run `hay volume repair --all`)");
+        assert_eq!(lines[6], "warning     --replicas differs");
+        assert_eq!(lines[7], "warning     filers: f:2 is not responding: connection refused");
+        assert_eq!(excluded_servers(&status.nodes.unwrap()), ["a:1 gets no new volumes: its disk is full"]);
     }
 
     #[test]
-    fn how_room_comes_back_is_said() {
-        let mut filer = json!({ "delete_queue": 3, "garbage": {
-            "grace_ms": 3_600_000, "oldest_ms": 60_000, "condemned": 2, "condemned_bytes": 2048, "gone": 7, "gone_bytes": 0,
-            "hindered": 2, "problem": "b:1 does not answer",
-        }});
-        let lines = garbage(&filer);
-        let expected = "garbage     3 contents wait for 1 h, the oldest for 1 min; 2 (2.0 KiB) are being deleted, 7 (0 B) are gone";
-        assert_eq!(lines[0], expected);
-        assert_eq!(lines[1], "            2 can't be deleted yet: b:1 does not answer");
-        filer["garbage"]["problem"] = Value::Null;
-        assert_eq!(garbage(&filer).len(), 1);
+    fn gc_lines_show_progress_and_blocked_deletions() {
+        let mut filer = filer(json!({ "delete_queue": 3, "garbage": {
+            "grace_ms": 3_600_000, "oldest_ms": 60_000, "condemned": 2, "condemned_bytes": 2048, "gone": 7,
+            "gone_bytes": 0, "hindered": 2, "problem": "b:1 is not responding",
+        }}));
+        let expected = "garbage     3 contents in the grace period of 1 h (oldest 1 min); 2 (2.0 KiB) being deleted, 7 (0 B) deleted";
+        assert_eq!(gc_lines(&filer), [expected, "            2 deletions blocked: b:1 is not responding"]);
+        filer.garbage.problem = None;
+        assert_eq!(gc_lines(&filer).len(), 1);
     }
 
     #[test]
-    fn how_far_merger_and_reconciler_are_is_said() {
-        let mut filer = json!({
+    fn merger_and_reconciler_lines_show_progress() {
+        let mut filer = filer(json!({
             "copies": 90,
             "merger": { "running": true, "looked": 40, "joined": 2, "joined_bytes": 2048, "problem": "no masters" },
             "reconciler": { "needles": 9, "strays": 3, "removed": 2, "copies": 6, "lost": 1, "last_ms": null },
-        });
-        let running =
-            "merger      has looked at 40 of 90 copies; 2 equal copies (2.0 KiB) gave way to others";
-        assert_eq!(merger(&filer), [running, "            its last pass broke off: no masters"]);
-        assert!(reconciler(&filer)[0].contains("was not asked"));
-        filer["reconciler"]["last_ms"] = json!(0);
-        let told = "of 9 needles 3 were nobody's and 2 deleted; of 6 copies 1 were lost";
-        assert!(reconciler(&filer)[0].ends_with(told));
+        }));
+        let running = "merger      scanned 40 of 90 copies; 2 duplicate copies (2.0 KiB) merged";
+        assert_eq!(merger_lines(&filer), [running, "            the last pass failed: no masters"]);
+        assert!(reconciler_lines(&filer)[0].contains("has not run"));
+        filer.reconciler.last_ms = Some(0);
+        assert!(
+            reconciler_lines(&filer)[0]
+                .ends_with("9 needles checked, 3 orphans, 2 deleted; 6 copies checked, 1 lost")
+        );
     }
 
     #[test]
-    fn what_is_in_no_volume_yet_is_said() {
-        let mut filer =
-            json!({ "staging": { "bytes_max": 8192, "contents": 3, "bytes": 2048, "problem": null } });
-        let expected = "staged      3 contents (2.0 KiB) wait to be packed into volumes; new ones up to 8.0 KiB come here first";
-        assert_eq!(staging(&filer), [expected]);
-        filer["staging"]["bytes_max"] = json!(0);
-        filer["staging"]["problem"] = json!("all disks are full");
-        let lines = staging(&filer);
-        assert!(lines[0].ends_with("new ones go to volumes at once"), "{lines:?}");
-        assert_eq!(lines[1], "            they can't be packed yet: all disks are full");
+    fn staging_lines_show_backlog_and_policy() {
+        let mut filer = filer(json!({ "staging": { "bytes_max": 8192, "contents": 3, "bytes": 2048 } }));
+        let expected = "staged      3 contents (2.0 KiB) waiting to be packed into volumes; contents up to 8.0 KiB are staged";
+        assert_eq!(staging_lines(&filer), [expected]);
+        filer.staging.bytes_max = 0;
+        filer.staging.problem = Some("all disks are full".to_owned());
+        let lines = staging_lines(&filer);
+        assert!(lines[0].ends_with("staging is disabled"), "{lines:?}");
+        assert_eq!(lines[1], "            packing is blocked: all disks are full");
     }
 
     #[tokio::test]
-    async fn without_the_filer_it_is_said_who_does_not_answer() {
-        let ready = br#"{"ready":false,"not_ready":[["filer","it does not answer"]]}"#;
-        let (client, _) = play(vec![Act::Answer(answer("503 Service Unavailable", "", ready))]).await;
-        let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        let refused = br#"{"error":{"code":"unavailable","message":"the filer does not answer"}}"#;
-        let stop = unknown(ApiError::from_body(503, refused), &context).await;
-        let message = stop.message;
-        assert!(message.contains("the filer does not answer") && message.contains("not ready"), "{message}");
+    async fn unavailable_status_falls_back_to_readiness() {
+        let gateway =
+            MockGateway::start([json!({ "ready": false, "not_ready": [["filer", "not responding"]] })]).await;
+        let body = error_body(ErrorCode::Unavailable, "the filer is down").to_string();
+        let message =
+            with_readiness(ApiError::from_body(503, body.as_bytes()), &gateway.context()).await.message;
+        assert!(message.contains("the filer is down") && message.contains("not ready"), "{message}");
     }
 }

@@ -5,139 +5,117 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use hay_command::{Context, Exit, Output, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::random::SystemRandom;
-use hay_common::text::shown;
 use hay_gateway::LocalKeys;
 use hay_http_client::remote::RemotePath;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::fields::{list, table, text};
+use super::display::{print, table, table_of, text};
+use super::policies::{policy_line, with_policy_table};
 use crate::flags::EncryptionCommand;
 
 /// Runs an encryption subcommand.
-pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<Exit, Stop> {
+pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<Exit, CommandError> {
+    let line = |policy: &api::EffectiveEncryption| {
+        policy_line(&policy.path, policy.encryption.as_str(), policy.set_on.as_deref())
+    };
     match command {
         EncryptionCommand::Set { path, encryption } => {
             let path = RemotePath::parse(&path)?;
-            let mode = encryption.map(|encryption| encryption.as_str());
-            let told = context.client.set_encryption(&path, mode).await;
-            say(&told.map_err(|error| Stop::from(error).about(&path.shown()))?, "encryption", context.out)
+            let policy = context.client.set_encryption(&path, encryption).await;
+            print(context.out, &policy.map_err(|error| CommandError::from(error).about(&path.shown()))?, line)
         }
         EncryptionCommand::Show { path } => {
             let path = RemotePath::parse(&path)?;
-            let told = context.client.encryption(&path).await;
-            let told = told.map_err(|error| Stop::from(error).about(&path.shown()))?;
-            say_all(&told, "encryption", context.out)
+            let policy = context.client.encryption(&path).await;
+            let policy = policy.map_err(|error| CommandError::from(error).about(&path.shown()))?;
+            print(context.out, &policy, |policy| {
+                with_policy_table(line(policy), "ENCRYPTION", &policy.directories, row)
+            })
         }
         EncryptionCommand::Status => status(context).await,
         EncryptionCommand::Rotate => {
-            let rotated = context.client.rotate_master_key().await?;
-            if context.out.json() {
-                context.out.value(&rotated)?;
-            } else {
-                let [master, rewrapped] = ["master_key", "rewrapped"].map(|name| text(&rotated, name));
-                context
-                    .out
-                    .line(format_args!("all opens with {master}: {rewrapped} secrets were wrapped anew"))?;
-            }
-            Ok(Exit::Ok)
+            print(context.out, &context.client.rotate_master_key().await?, |rotation| {
+                format!(
+                    "rewrapped {} secrets; all secrets now use master key {}",
+                    rotation.rewrapped,
+                    text(&rotation.master_key)
+                )
+            })
         }
         EncryptionCommand::NewMasterKey { file } => new_master_key(&file, context.out),
     }
 }
 
-/// Prints the policy that applies to a path, then all policies in its tree. `what` is the policy's JSON
-/// field.
-pub fn say_all(told: &Value, what: &str, out: Output) -> Result<Exit, Stop> {
-    say(told, what, out)?;
-    let said = list(told, &["directories"]);
-    if !out.json() && !said.is_empty() {
-        let mut rows = table(&["DIRECTORY", &what.to_uppercase(), "SINCE"]);
-        for one in said {
-            rows.add_row(["path", what, "since"].map(|name| text(one, name)));
-        }
-        out.line(format_args!("\n{}", rows.trim_fmt()))?;
-    }
-    Ok(Exit::Ok)
+fn row(policy: &api::DirectoryEncryption) -> [String; 3] {
+    [text(&policy.path), text(policy.encryption.as_str()), text(&policy.since)]
 }
 
-/// Prints the policy that applies to a path.
-pub fn say(told: &Value, what: &str, out: Output) -> Result<Exit, Stop> {
-    if out.json() {
-        out.value(told)?;
-        return Ok(Exit::Ok);
-    }
-    let said_of = told.get("said_of").and_then(Value::as_str);
-    let why =
-        said_of.map_or_else(|| "nothing else is said".to_owned(), |path| format!("said of {}", shown(path)));
-    out.line(format_args!("{}: {} ({why})", text(told, "path"), text(told, what)))?;
-    Ok(Exit::Ok)
-}
-
-async fn status(context: Context) -> Result<Exit, Stop> {
+async fn status(context: Context) -> Result<Exit, CommandError> {
     let status = context.client.encryption_status().await?;
-    let keys = list(&status, &["master_keys"]);
-    let problem = |key: &Value| key.get("problem").and_then(Value::as_str).map(shown);
-    let exit = if keys.iter().any(|key| problem(key).is_some()) { Exit::Failed } else { Exit::Ok };
-    if context.out.json() {
-        context.out.value(&status)?;
-        return Ok(exit);
+    print(context.out, &status, status_text)?;
+    if status.retired_secrets > 0 && !context.out.json() {
+        context.out.note(
+            "hay: imported files still use secrets of deleted tenants; a background job is migrating them",
+        );
     }
-    let mut rows = table(&["TENANT", "DIRECTORY", "ENCRYPTION", "SINCE"]);
-    for tree in list(&status, &["trees"]) {
-        for one in list(tree, &["directories"]) {
-            let said = ["path", "encryption", "since"].map(|name| text(one, name));
-            rows.add_row([text(tree, "name")].into_iter().chain(said));
-        }
+    Ok(if status.master_keys.iter().any(|key| key.problem.is_some()) { Exit::Failed } else { Exit::Ok })
+}
+
+fn status_text(status: &api::EncryptionStatus) -> String {
+    let mut policies = table(&["TENANT", "DIRECTORY", "ENCRYPTION", "SINCE"]);
+    for tree in &status.trees {
+        policies.add_rows(
+            tree.directories.iter().map(|policy| [text(&tree.name)].into_iter().chain(row(policy))),
+        );
     }
-    context.out.line(format_args!("{}\n", rows.trim_fmt()))?;
-    let mut rows = table(&["MASTER KEY", "SECRETS", "STATE"]);
-    for key in keys {
-        let state = match key.get("lost").and_then(Value::as_bool) {
-            _ if problem(key).is_some() => "unusable",
+    let keys = table_of(["MASTER KEY", "SECRETS", "STATE"], &status.master_keys, |key| {
+        let state = match key.lost {
+            _ if key.problem.is_some() => "unusable",
             Some(true) => "declared lost",
             Some(false) => "usable",
             // Older gateways do not check their keys.
             None => "-",
         };
-        rows.add_row([text(key, "name"), text(key, "secrets"), state.to_owned()]);
-    }
-    context.out.line(format_args!("{}", rows.trim_fmt()))?;
-    for (key, cause) in keys.iter().filter_map(|key| Some((key, problem(key)?))) {
-        context.out.line(format_args!("\n{}: {cause}", text(key, "name")))?;
-    }
-    if status.get("retired_secrets").and_then(Value::as_u64).unwrap_or(0) > 0 {
-        context
-            .out
-            .note("hay: what was imported from deleted tenants is being made to open without their secrets");
-    }
-    Ok(exit)
+        [text(&key.name), text(key.secrets), state.to_owned()]
+    });
+    let problem =
+        |key: &api::MasterKey| Some(format!("{}: {}", text(&key.name), text(key.problem.as_ref()?)));
+    let mut sections = vec![policies.trim_fmt(), keys];
+    sections.extend(status.master_keys.iter().filter_map(problem));
+    sections.join("\n\n")
 }
 
 /// Appends a new master key to `file`. Existing keys are never overwritten, since this may be their only
 /// copy.
-pub fn new_master_key(file: &Path, out: Output) -> Result<Exit, Stop> {
-    let wrong = |error| Stop::local(format!("{}: {error}", file.display()));
+pub fn new_master_key(file: &Path, out: Output) -> Result<Exit, CommandError> {
+    let io_error = |error| CommandError::local(format!("{}: {error}", file.display()));
     let random = SystemRandom::shared()
-        .map_err(|error| Stop::local(format!("the system gives no randomness: {error}")))?;
-    let line = LocalKeys::draw(random.as_ref());
-    let before = if file.exists() { std::fs::read_to_string(file).map_err(wrong)? } else { String::new() };
-    let gap = if before.is_empty() || before.ends_with('\n') { "" } else { "\n" };
-    let keys = LocalKeys::parse(&format!("{before}{gap}{line}\n"));
-    let keys = keys.map_err(|error| Stop::local(format!("{} is left as it is: {error}", file.display())))?;
-    let mut opened = OpenOptions::new().append(true).create(true).mode(0o600).open(file).map_err(wrong)?;
-    opened.write_all(format!("{gap}{line}\n").as_bytes()).and_then(|()| opened.sync_all()).map_err(wrong)?;
+        .map_err(|error| CommandError::local(format!("cannot read random bytes from the system: {error}")))?;
+    let line = LocalKeys::generate(random.as_ref());
+    let existing =
+        if file.exists() { std::fs::read_to_string(file).map_err(io_error)? } else { String::new() };
+    let separator = if existing.is_empty() || existing.ends_with('\n') { "" } else { "\n" };
+    let keys = LocalKeys::parse(&format!("{existing}{separator}{line}\n"));
+    let keys =
+        keys.map_err(|error| CommandError::local(format!("{} was not changed: {error}", file.display())))?;
+    let mut opened = OpenOptions::new().append(true).create(true).mode(0o600).open(file).map_err(io_error)?;
+    opened
+        .write_all(format!("{separator}{line}\n").as_bytes())
+        .and_then(|()| opened.sync_all())
+        .map_err(io_error)?;
     // Sync the directory entry too, so that a power loss cannot leave encrypted data without its key.
-    let above = file.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(above).and_then(|above| above.sync_all()).map_err(wrong)?;
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(parent).and_then(|parent| parent.sync_all()).map_err(io_error)?;
     let names: Vec<&str> = keys.names().collect();
     if out.json() {
         out.value(&json!({ "file": file, "master_keys": names }))?;
     } else {
         let newest = names.last().copied().unwrap_or_default();
         out.line(format_args!("{}: master key {newest}", file.display()))?;
-        out.note("hay: keep a copy of it where no disk of the cluster is: without it nobody can read what is encrypted");
+        out.note("hay: back up this file outside the cluster; encrypted data cannot be read without it");
     }
     Ok(Exit::Ok)
 }
@@ -149,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newer_key_stands_behind_those_that_are_there() {
+    fn new_key_is_appended_to_existing_keys() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("master.key");
         for _ in 0..2 {

@@ -1,17 +1,18 @@
 //! `hay job list`, `pause`, `resume` and `cancel`.
 
-use hay_command::{Context, Exit, Stop};
+use hay_command::{CommandError, Context, Exit};
 use hay_common::text::shown;
 use hay_common::tiers::{Job, JobAction, JobList, JobState};
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 
-use super::fields::{print, table};
+use super::background_jobs;
+use super::display::{print, table};
 use crate::flags::{JobArgs, JobCommand};
 
 /// Runs a `hay job` command.
-pub async fn job(command: JobCommand, context: Context) -> Result<Exit, Stop> {
+pub async fn job(command: JobCommand, context: Context) -> Result<Exit, CommandError> {
     let (action, done, JobArgs { id, dry_run }) = match command {
-        JobCommand::List => return print(context.out, &context.client.jobs().await?, list_text),
+        JobCommand::List => return list(&context).await,
         JobCommand::Pause(args) => (JobAction::Pause, "paused", args),
         JobCommand::Resume(args) => (JobAction::Resume, "resumed", args),
         JobCommand::Cancel(args) => (JobAction::Cancel, "cancelled", args),
@@ -20,6 +21,22 @@ pub async fn job(command: JobCommand, context: Context) -> Result<Exit, Stop> {
     let verb = if dry_run { "would be" } else { "is" };
     print(context.out, &job, |job| {
         format!("job {id} (volume {}, {} to {}) {verb} {done}", job.volume, job.from, job.to)
+    })
+}
+
+/// The output of `hay job list`.
+#[derive(serde::Serialize)]
+struct AllJobs {
+    #[serde(flatten)]
+    moves: JobList,
+    background: Vec<hay_api::ServerJobs>,
+}
+
+async fn list(context: &Context) -> Result<Exit, CommandError> {
+    let moves = context.client.jobs().await?;
+    let all = AllJobs { moves, background: background_jobs::fetch(&context.client).await? };
+    print(context.out, &all, |all| {
+        format!("{}\n\n{}", background_jobs::describe(&all.background), list_text(&all.moves))
     })
 }
 
@@ -43,7 +60,7 @@ fn row(job: &Job) -> Vec<String> {
     let none = || "-".to_owned();
     let progress = match job.state {
         JobState::Releasing => none(),
-        _ => format!("{} of {}", show_bytes(job.done_bytes), show_bytes(job.total_bytes)),
+        _ => format!("{} of {}", format_bytes(job.done_bytes), format_bytes(job.total_bytes)),
     };
     vec![
         job.id.map_or_else(none, |id| id.to_string()),
@@ -58,46 +75,12 @@ fn row(job: &Job) -> Vec<String> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use hay_command::Output;
-    use hay_common::clock::SystemClock;
-    use hay_common::ids::VolumeId;
-    use hay_common::tiers::{MoveReason, Tier};
-    use hay_http_client::scripted::{Act, Log, answer, play};
-    use serde_json::{Value, json};
-
+mod tests {
     use super::*;
-
-    /// Job 12, which moves volume 3 from hot to warm.
-    pub(in crate::admin) fn job_in(state: JobState) -> Job {
-        Job {
-            id: Some(12),
-            volume: VolumeId(3),
-            from: Tier::Hot,
-            to: Tier::Warm,
-            server: Some("b:1".to_owned()),
-            reason: Some(MoveReason::Idle),
-            state,
-            done_bytes: 200,
-            total_bytes: 800,
-            problem: None,
-        }
-    }
-
-    /// The lines of `text`, without the padding of columns.
-    pub(in crate::admin) fn words(text: &str) -> Vec<String> {
-        text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
-    }
-
-    /// Starts a server that sends `bodies` in order.
-    pub(in crate::admin) async fn serve(bodies: &[Value]) -> (Context, Log) {
-        let act = |body: &Value| Act::Answer(answer("200 OK", "", body.to_string().as_bytes()));
-        let (client, log) = play(bodies.iter().map(act).collect()).await;
-        (Context { client, out: Output::new(true), clock: SystemClock::shared() }, log)
-    }
+    use crate::admin::testing::{MockGateway, job_in, words};
 
     #[test]
-    fn the_list_shows_progress_and_problems() {
+    fn list_shows_progress_and_problems() {
         assert_eq!(list_text(&JobList { jobs: Vec::new(), more: false }), "no moves in progress");
         let copying = Job { problem: Some("the target is full".to_owned()), ..job_in(JobState::Copying) };
         let releasing = Job { reason: None, ..job_in(JobState::Releasing) };
@@ -118,9 +101,9 @@ pub(super) mod tests {
             (JobCommand::Resume(args(false)), "resume?dry_run=false"),
             (JobCommand::Cancel(args(true)), "cancel?dry_run=true"),
         ] {
-            let (context, log) = serve(&[json!(job_in(JobState::Paused))]).await;
-            assert_eq!(job(command, context).await, Ok(Exit::Ok));
-            assert!(log.lock()[0].head.starts_with(&format!("POST /api/nfs/jobs/12/{route} ")), "{route}");
+            let gateway = MockGateway::start([serde_json::json!(job_in(JobState::Paused))]).await;
+            assert_eq!(job(command, gateway.context()).await, Ok(Exit::Ok));
+            assert_eq!(gateway.requests(), [format!("POST /api/nfs/jobs/12/{route}")]);
         }
     }
 }

@@ -1,170 +1,157 @@
 //! `hay cluster members` and the commands that add and remove masters and filers.
 
-use hay_command::{Context, Exit, Stop};
-use hay_common::units::show_span;
-use serde_json::{Value, json};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::units::format_duration;
+use hay_http_client::MemberKind;
+use serde_json::json;
 
-use super::fields::{at, list, table, text};
-use crate::ask::is_confirmed;
-
-/// The Raft group that a member belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Master,
-    Filer,
-}
-
-impl Kind {
-    /// The name of the member kind in the HTTP API.
-    fn name(self) -> &'static str {
-        match self {
-            Self::Master => "master",
-            Self::Filer => "filer",
-        }
-    }
-}
+use super::display::{optional, print, table, text};
+use crate::prompt::is_confirmed;
 
 /// Lists the masters and filers, one per line.
-pub async fn cluster_members(context: Context) -> Result<Exit, Stop> {
-    let status = context.client.cluster().await?;
-    let (masters, filers) = (list(&status, &["masters"]), list(&status, &["filers"]));
-    if context.out.json() {
-        context.out.value(&json!({ "masters": masters, "filers": filers }))?;
-        return Ok(Exit::Ok);
+pub async fn cluster_members(context: Context) -> Result<Exit, CommandError> {
+    let status = context.client.cluster_status().await?;
+    let (masters, filers) = (status.masters.unwrap_or_default(), status.filers.unwrap_or_default());
+    let mut rows = table(&["", "ID", "ADDRESS", "ROLE", "LAG", "LAST CONTACT", "PROBLEM"]);
+    for (kind, members) in [(MemberKind::Master, &masters), (MemberKind::Filer, &filers)] {
+        rows.add_rows(members.iter().map(|member| {
+            [
+                kind.name().to_owned(),
+                text(&member.id),
+                text(&member.address),
+                role(member).to_owned(),
+                lag(member),
+                last_contact(member),
+                optional(member.problem.as_ref()),
+            ]
+        }));
     }
-    let mut rows = table(&["", "ID", "ADDRESS", "PART", "LACKS", "HEARD", "PROBLEM"]);
-    let all = [(Kind::Master, masters), (Kind::Filer, filers)];
-    for (kind, member) in all.into_iter().flat_map(|(kind, list)| list.iter().map(move |m| (kind, m))) {
-        rows.add_row([
-            kind.name().to_owned(),
-            text(member, "id"),
-            text(member, "address"),
-            part(member).to_owned(),
-            lacks(member),
-            heard(member),
-            text(member, "problem"),
-        ]);
-    }
-    context.out.line(format_args!("{}", rows.trim_fmt()))?;
-    Ok(Exit::Ok)
+    print(context.out, &json!({ "masters": masters, "filers": filers }), |_| rows.trim_fmt())
 }
 
 /// Formats a member's log lag.
-pub(super) fn lacks(member: &Value) -> String {
-    let lag = member.get("lag").and_then(Value::as_u64);
-    lag.map_or_else(|| "-".to_owned(), |lag| format!("{lag} entries"))
+pub(super) fn lag(member: &api::RaftMember) -> String {
+    optional(member.lag.map(|lag| format!("{lag} entries")))
 }
 
-fn part(member: &Value) -> &'static str {
-    let is = |name: &str| at(member, &[name]).and_then(Value::as_bool) == Some(true);
-    match (is("leader"), is("voter")) {
-        (true, _) => "leads",
-        (false, true) => "votes",
-        (false, false) => "follows",
+fn role(member: &api::RaftMember) -> &'static str {
+    match (member.leader, member.voter) {
+        (true, _) => "leader",
+        (false, true) => "voter",
+        (false, false) => "non-voter",
     }
 }
 
-fn heard(member: &Value) -> String {
-    match member.get("last_heard_ms_ago").and_then(Value::as_u64) {
-        Some(ms) => format!("{} ago", show_span(ms)),
-        None => "-".to_owned(),
-    }
+fn last_contact(member: &api::RaftMember) -> String {
+    optional(member.last_heard_ms_ago.map(|ms| format!("{} ago", format_duration(ms))))
 }
 
 /// Promotes a non-voting member to a voter.
-pub async fn add_member(kind: Kind, name: &str, dry_run: bool, context: Context) -> Result<Exit, Stop> {
-    let changed = context.client.members_change(kind.name(), "add", name, dry_run).await?;
-    let does = if dry_run { "would get a vote" } else { "has a vote now" };
-    say(kind, &changed, does, &context)
+pub async fn add_member(
+    kind: MemberKind,
+    name: &str,
+    dry_run: bool,
+    context: Context,
+) -> Result<Exit, CommandError> {
+    let change = context.client.add_voter(kind, name, dry_run).await?;
+    report(kind, &change, if dry_run { "would promote" } else { "promoted" }, &context)
 }
 
 /// Removes a member from its group.
 pub async fn remove_member(
-    kind: Kind,
+    kind: MemberKind,
     name: &str,
     dry_run: bool,
     yes: bool,
     context: Context,
-) -> Result<Exit, Stop> {
-    let would = context.client.members_change(kind.name(), "remove", name, true).await?;
+) -> Result<Exit, CommandError> {
+    let plan = context.client.remove_raft_member(kind, name, true).await?;
     if dry_run {
-        return say(kind, &would, "would be removed", &context);
+        return report(kind, &plan, "would remove", &context);
     }
-    let kind_name = kind.name();
-    let member = would.get(kind_name).unwrap_or(&Value::Null);
-    let (id, address) = (text(member, "id"), text(member, "address"));
+    let (kind_name, member) = (kind.name(), affected_member(kind, &plan)?);
+    let (id, address) = (text(&member.id), text(&member.address));
     let question =
-        format!("Remove {kind_name} {id} at {address} for good? Its directory can't be used again.");
-    let unasked = format!(
-        "a removed {kind_name} can't come back with its directory, and there is no terminal to ask on: add --yes"
-    );
-    if !yes && !is_confirmed(&question, &unasked)? {
-        return Err(Stop::local("nothing was removed"));
+        format!("Permanently remove {kind_name} {id} at {address}? Its directory cannot be reused.");
+    let no_terminal =
+        format!("removing a {kind_name} is permanent, and there is no terminal to confirm on; add --yes");
+    if !yes && !is_confirmed(&question, &no_terminal)? {
+        return Err(CommandError::local(format!("the {kind_name} was not removed")));
     }
     // Use the id, because another member may have taken the address since the confirmation.
-    let changed = context.client.members_change(kind_name, "remove", &id, false).await?;
-    say(kind, &changed, "is removed", &context)
+    let change = context.client.remove_raft_member(kind, &member.id, false).await?;
+    report(kind, &change, "removed", &context)
 }
 
-fn say(kind: Kind, changed: &Value, does: &str, context: &Context) -> Result<Exit, Stop> {
-    if context.out.json() {
-        context.out.value(changed)?;
-        return Ok(Exit::Ok);
-    }
-    let kind = kind.name();
-    let member = changed.get(kind).unwrap_or(&Value::Null);
-    context.out.line(format_args!(
-        "{kind} {} at {} {does}; {} of the {kind}s have a vote, before {}",
-        text(member, "id"),
-        text(member, "address"),
-        text(changed, "voters_after"),
-        text(changed, "voters_before"),
-    ))?;
-    Ok(Exit::Ok)
+fn affected_member(
+    kind: MemberKind,
+    change: &api::MembershipChange,
+) -> Result<&api::RaftMember, CommandError> {
+    let member = match kind {
+        MemberKind::Master => &change.master,
+        MemberKind::Filer => &change.filer,
+    };
+    member
+        .as_ref()
+        .ok_or_else(|| CommandError::local(format!("the server's response names no {}", kind.name())))
+}
+
+fn report(
+    kind: MemberKind,
+    change: &api::MembershipChange,
+    verb: &str,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let member = affected_member(kind, change)?;
+    print(context.out, change, |change| {
+        let (id, address) = (text(&member.id), text(&member.address));
+        let (before, after) = (change.voters_before, change.voters_after);
+        format!("{verb} {} {id} at {address}; voters: {before} before, {after} after", kind.name())
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
-    use hay_command::Output;
-    use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use crate::admin::testing::{MockGateway, parse};
 
-    const WOULD: &[u8] = br#"{"dry_run":true,"master":{"id":"18446744073709551615","address":"a:1","leader":false,"voter":true},
-        "voters_before":3,"voters_after":2}"#;
+    fn member(leader: bool, voter: bool) -> Value {
+        json!({ "id": u64::MAX.to_string(), "address": "a:1", "leader": leader, "voter": voter, "last_heard_ms_ago": 1500 })
+    }
 
-    #[tokio::test]
-    async fn a_removal_is_by_the_id_that_was_shown() {
-        let answers = [answer("200 OK", "", WOULD), answer("200 OK", "", WOULD)];
-        let (client, log) = play(answers.into_iter().map(Act::Answer).collect()).await;
-        let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        assert_eq!(remove_member(Kind::Master, "a:1", false, true, context).await, Ok(Exit::Ok));
-        let log = log.lock();
-        assert!(
-            log[0].head.starts_with("POST /api/nfs/masters/remove?master=a%3A1&dry_run=true"),
-            "{}",
-            log[0].head
-        );
-        let asked = "POST /api/nfs/masters/remove?master=18446744073709551615&dry_run=false";
-        assert!(log[1].head.starts_with(asked), "{}", log[1].head);
+    fn change(kind: &str) -> Value {
+        json!({ "dry_run": true, kind: member(false, true), "voters_before": 3, "voters_after": 2 })
     }
 
     #[tokio::test]
-    async fn a_filer_is_asked_for_among_the_filers() {
-        let would: &[u8] = br#"{"filer":{"id":"7","address":"a:1"},"voters_before":3,"voters_after":4}"#;
-        let (client, log) = play(vec![Act::Answer(answer("200 OK", "", would))]).await;
-        let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        assert_eq!(add_member(Kind::Filer, "a:1", true, context).await, Ok(Exit::Ok));
-        let asked = "POST /api/nfs/filers/add?filer=a%3A1&dry_run=true";
-        assert!(log.lock()[0].head.starts_with(asked), "{}", log.lock()[0].head);
+    async fn removal_uses_the_confirmed_id() {
+        let gateway = MockGateway::start([change("master"), change("master")]).await;
+        assert_eq!(
+            remove_member(MemberKind::Master, "a:1", false, true, gateway.context()).await,
+            Ok(Exit::Ok)
+        );
+        let expected = ["a%3A1&dry_run=true", "18446744073709551615&dry_run=false"];
+        assert_eq!(
+            gateway.requests(),
+            expected.map(|query| format!("POST /api/nfs/masters/remove?master={query}"))
+        );
+    }
+
+    #[tokio::test]
+    async fn adding_a_filer_uses_the_filer_route() {
+        let gateway = MockGateway::start([change("filer")]).await;
+        assert_eq!(add_member(MemberKind::Filer, "a:1", true, gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(gateway.requests(), ["POST /api/nfs/filers/add?filer=a%3A1&dry_run=true"]);
     }
 
     #[test]
-    fn parts_are_told_apart() {
-        let member = |leader, voter| json!({ "leader": leader, "voter": voter });
-        assert_eq!(part(&member(true, true)), "leads");
-        assert_eq!(part(&member(false, true)), "votes");
-        assert_eq!(part(&member(false, false)), "follows");
-        assert_eq!(heard(&json!({ "last_heard_ms_ago": 1500 })), "1 s ago");
+    fn roles_and_last_contact_are_formatted() {
+        assert_eq!(role(&parse(member(true, true))), "leader");
+        assert_eq!(role(&parse(member(false, true))), "voter");
+        assert_eq!(role(&parse(member(false, false))), "non-voter");
+        assert_eq!(last_contact(&parse(member(false, false))), "1 s ago");
     }
 }

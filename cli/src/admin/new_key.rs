@@ -2,27 +2,31 @@
 
 use std::path::Path;
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
 use hay_proto::rpc::credential::ClusterKey;
 
 /// Generates a cluster key. Never overwrites a file, which may be the only copy of an existing key.
-pub fn new_cluster_key(file: &Path, out: Output) -> Result<Exit, Stop> {
+pub fn new_cluster_key(file: &Path, out: Output) -> Result<Exit, CommandError> {
     let disk = RealDisk::shared();
-    let there = disk.file_len(file).map_err(|error| Stop::local(format!("{}: {error}", file.display())))?;
-    if there.is_some() {
-        return Err(Stop::local(format!("{} is there already and is left as it is", file.display())));
+    let existing_len =
+        disk.file_len(file).map_err(|error| CommandError::local(format!("{}: {error}", file.display())))?;
+    if existing_len.is_some() {
+        return Err(CommandError::local(format!(
+            "{} already exists and was not overwritten",
+            file.display()
+        )));
     }
     let random = SystemRandom::shared()
-        .map_err(|error| Stop::local(format!("the system gives no randomness: {error}")))?;
+        .map_err(|error| CommandError::local(format!("cannot read random bytes from the system: {error}")))?;
     let key = ClusterKey::load_or_create(disk.as_ref(), file, random.as_ref())
-        .map_err(|error| Stop::local(format!("{:#}", anyhow::Error::new(error))))?;
+        .map_err(|error| CommandError::local(format!("{:#}", anyhow::Error::new(error))))?;
     if out.json() {
-        let made = serde_json::json!({ "cluster": key.cluster().to_string(), "file": file });
-        out.value(&made)?;
+        let result = serde_json::json!({ "cluster": key.cluster().to_string(), "file": file });
+        out.value(&result)?;
     } else {
-        out.line(format_args!("{}: the key of cluster {}", file.display(), key.cluster()))?;
+        out.line(format_args!("wrote the key of cluster {} to {}", key.cluster(), file.display()))?;
     }
     Ok(Exit::Ok)
 }

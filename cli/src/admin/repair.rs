@@ -1,44 +1,42 @@
 //! `hay volume repair`.
 
-use hay_command::{Context, Exit, Stop};
-use hay_common::units::counted;
-use serde_json::{Value, json};
+use super::volume::problem_suffix;
 
-use super::fields::{list, text};
-use super::volume::{first_volumes, problem};
-use crate::ask::confirm;
+/// Error for `--without` when confirmation is impossible.
+const LOST_SERVER_NO_TERMINAL: &str = "abandoning a server loses any data that only it holds, and there is no terminal to confirm on; \
+                                       check with --dry-run, then add --yes";
 
-/// Error for `--without` when confirmation is impossible. Giving up a server loses its unique data
-/// permanently.
-const UNASKED: &str = "what no other server has is lost with that one, and there is no terminal to ask on: look with --dry-run, then add --yes";
+/// Warning for a volume that has no replica known to be complete.
+const ALL_INCOMPLETE: &str = "No available replica is known to be complete. The replicas fetch missing needles from each other, \
+                              one at a time, so run this command again when the current step ends. Needles that all of them \
+                              lost cannot be detected, so they stay marked as incomplete. An offline server may still have \
+                              those needles, so its replica is not replaced.";
 
-/// Starts or cancels the repair of a sealed volume. `lost` names a permanently lost volume server.
+/// Starts or cancels the repair of a sealed volume. `lost_server` names a permanently lost volume server.
 pub async fn volume_repair(
     id: u32,
-    (dry_run, give_up, yes): (bool, bool, bool),
-    lost: Option<&str>,
+    (dry_run, cancel, yes): (bool, bool, bool),
+    lost_server: Option<&str>,
     context: Context,
-) -> Result<Exit, Stop> {
-    if let Some(lost) = lost.filter(|_| !dry_run && !yes) {
-        let loss = context.client.volume_repair(id, (true, false), Some(lost)).await?;
-        for cancelled in list(&loss, &["cancelled"]) {
-            context.out.note(format_args!("{}", cancelled_line(id.into(), true, cancelled)));
-        }
-        let question = format!("Is volume server {lost} lost for good?");
-        confirm(yes, &question, UNASKED, "nothing was begun")?;
+) -> Result<Exit, CommandError> {
+    let id = VolumeId(id);
+    if let Some(server) = lost_server.filter(|_| !dry_run && !yes) {
+        let preview = context
+            .client
+            .repair_volume(id, RepairOptions { dry_run: true, cancel: false, lost_server })
+            .await?;
+        preview.cancelled.iter().for_each(|step| context.out.note(cancelled_line(id, true, step)));
+        let question = format!("Is volume server {server} permanently lost?");
+        confirm(yes, &question, LOST_SERVER_NO_TERMINAL, "no repair was started")?;
     }
-    let plan = context.client.volume_repair(id, (dry_run, give_up), lost).await?;
-    if context.out.json() {
-        context.out.value(&plan)?;
-    } else {
-        print(u64::from(id), dry_run, &plan, &context)?;
-    }
-    Ok(if !give_up && is_stuck(&plan) { Exit::Failed } else { Exit::Ok })
+    let plan = context.client.repair_volume(id, RepairOptions { dry_run, cancel, lost_server }).await?;
+    print(context.out, &plan, |plan| plan_text(id, dry_run, plan))?;
+    Ok(if !cancel && is_stuck(&plan) { Exit::Failed } else { Exit::Ok })
 }
 
 /// Whether no replica is known to be complete, and the plan does nothing about it.
-fn is_stuck(plan: &Value) -> bool {
-    is(plan, "unsure") && list(plan, &["steps"]).is_empty() && list(plan, &["cancelled"]).is_empty()
+fn is_stuck(plan: &api::RepairPlan) -> bool {
+    plan.all_incomplete && plan.steps.is_empty() && plan.cancelled.is_empty()
 }
 
 /// Repairs all under-replicated volumes, up to a limit: each server copies one volume at a time, so more
@@ -46,35 +44,37 @@ fn is_stuck(plan: &Value) -> bool {
 pub async fn repair_all(
     after: u32,
     (dry_run, yes): (bool, bool),
-    lost: Option<&str>,
+    lost_server: Option<&str>,
     context: Context,
-) -> Result<Exit, Stop> {
-    let (volumes, and_more) = first_volumes(u64::from(after), true, |_| true, &context).await?;
-    let count = counted(volumes.len() as u64, "volume", "volumes");
-    let and_lost =
-        lost.map(|lost| format!(", and is volume server {lost} lost for good")).unwrap_or_default();
-    let more = if and_more { " There are more." } else { "" };
-    let question = format!("Repair {count} that lack copies{and_lost}?{more}");
-    let unasked = match lost {
-        Some(_) => UNASKED,
-        None => "repairs copy whole volumes between servers, and there is no terminal to ask on: add --yes",
-    };
+) -> Result<Exit, CommandError> {
+    let (volumes, has_more) = select_volumes(VolumeId(after), true, |_| true, &context).await?;
     if !dry_run && !volumes.is_empty() {
-        confirm(yes, &question, unasked, "nothing was begun")?;
+        let count = counted(volumes.len() as u64, "under-replicated volume", "under-replicated volumes");
+        let lost = lost_server.map(|server| format!(", treating volume server {server} as permanently lost"));
+        let more = if has_more { " More remain after these." } else { "" };
+        let question = format!("Repair {count}{}?{more}", lost.unwrap_or_default());
+        let no_terminal = match lost_server {
+            Some(_) => LOST_SERVER_NO_TERMINAL,
+            None => {
+                "a repair copies entire volumes between servers, and there is no terminal to confirm on; add --yes"
+            }
+        };
+        confirm(yes, &question, no_terminal, "no repair was started")?;
     }
+    let options = RepairOptions { dry_run, cancel: false, lost_server };
     let (mut repairs, mut failed) = (Vec::new(), Vec::new());
-    for id in &volumes {
-        match context.client.volume_repair_once(*id, dry_run, lost).await.map_err(Stop::from) {
+    for &id in &volumes {
+        match context.client.repair_volume_once(id, options).await.map_err(CommandError::from) {
             Ok(plan) => {
                 if !context.out.json() {
-                    print(*id, dry_run, &plan, &context)?;
+                    context.out.line(plan_text(id, dry_run, &plan))?;
                 }
                 repairs.push(plan);
             }
-            Err(stop) if stop.ends_everything() => return Err(stop),
-            Err(stop) => {
-                context.out.note(format_args!("hay: {}", stop.message));
-                failed.push(json!({ "volume": id, "code": stop.code, "message": stop.message }));
+            Err(error) if error.is_fatal() => return Err(error),
+            Err(error) => {
+                context.out.note(format_args!("hay: {}", error.message));
+                failed.push(json!({ "volume": id, "code": error.code, "message": error.message }));
             }
         }
     }
@@ -84,139 +84,117 @@ pub async fn repair_all(
         (false, false) => Exit::Partial,
     };
     if context.out.json() {
-        context.out.value(&json!({ "repairs": repairs, "failed": failed, "more": and_more }))?;
+        context.out.value(&json!({ "repairs": repairs, "failed": failed, "more": has_more }))?;
     } else if volumes.is_empty() {
-        context.out.line("no volume lacks copies")?;
-    } else if and_more {
+        context.out.line("no volume needs repair")?;
+    } else if has_more {
         let last = volumes.last().copied().unwrap_or_default();
-        context.out.line(format_args!("more volumes lack copies: go on with --after {last}"))?;
+        context.out.line(format_args!("more volumes need repair; continue with --after {last}"))?;
     }
     Ok(exit)
 }
 
-fn print(id: u64, dry_run: bool, plan: &Value, context: &Context) -> std::io::Result<()> {
-    let (whole, wanted) = (text(plan, "whole"), text(plan, "wanted"));
-    let (steps, cancelled) = (list(plan, &["steps"]), list(plan, &["cancelled"]));
-    for cancelled in cancelled {
-        context.out.line(cancelled_line(id, dry_run, cancelled))?;
+fn plan_text(id: VolumeId, dry_run: bool, plan: &api::RepairPlan) -> String {
+    let mut lines: Vec<String> =
+        plan.cancelled.iter().map(|step| cancelled_line(id, dry_run, step)).collect();
+    lines.extend(plan.steps.iter().map(|step| step_line(id, dry_run, step)));
+    if lines.is_empty() {
+        let conclusion = if plan.all_incomplete { "no repair is possible" } else { "nothing to do" };
+        let (intact, target) = (plan.intact_replicas, plan.target_replicas);
+        lines.push(format!("volume {id} has {intact} of {target} intact replicas; {conclusion}"));
     }
-    let unsure = is(plan, "unsure");
-    if steps.is_empty() && cancelled.is_empty() {
-        let found = if unsure { "; nothing can be done" } else { "; nothing to do" };
-        context.out.line(format_args!("volume {id} has {whole} of {wanted} whole copies{found}"))?;
+    if plan.all_incomplete {
+        lines.push(ALL_INCOMPLETE.to_owned());
     }
-    for step in steps {
-        context.out.line(step_line(id, dry_run, step))?;
-    }
-    if unsure {
-        context.out.line(UNSURE)?;
-    }
-    Ok(())
+    lines.join("\n")
 }
 
-/// Warning for a volume that has no replica known to be complete.
-const UNSURE: &str = "No copy that is there is sure to hold every needle. They are completed from each other, one at a time: ask \
-                      again when this one is done. What all of them have lost can't be told, so they stay marked; a server \
-                      that is away may have it, so none is given up for another one.";
-
-fn is(value: &Value, field: &str) -> bool {
-    value.get(field).and_then(Value::as_bool) == Some(true)
-}
-
-fn cancelled_line(id: u64, dry_run: bool, cancelled: &Value) -> String {
-    let does = if dry_run { "would be" } else { "is" };
-    let server = format!("server {} at {}", text(cancelled, "target"), text(cancelled, "address"));
-    let reason = text(cancelled, "reason");
-    match is(cancelled, "stays") {
-        true => format!(
-            "the completion of volume {id} at {server}, which keeps what it has, {does} given up: {reason}"
-        ),
-        false => format!("volume {id}'s copy at {server} {does} given up: {reason}"),
-    }
-}
-
-fn step_line(id: u64, dry_run: bool, step: &Value) -> String {
-    let does = match (is(step, "running"), dry_run, is(step, "in_place")) {
-        (true, _, false) => "is being copied to",
-        (true, _, true) => "is being completed at",
-        (false, true, false) => "would be copied to",
-        (false, true, true) => "would be completed at",
-        (false, false, false) => "is copied from now on to",
-        (false, false, true) => "is completed from now on at",
+fn cancelled_line(id: VolumeId, dry_run: bool, step: &api::CancelledRepairStep) -> String {
+    let server = format!("server {} at {}", step.target, text(&step.address));
+    let action = match (step.keeps_replica, dry_run) {
+        (true, true) => format!("would cancel the repair on {server}, which keeps its replica"),
+        (true, false) => format!("cancelled the repair on {server}, which keeps its replica"),
+        (false, true) => format!("would abandon the replica on {server}"),
+        (false, false) => format!("abandoned the replica on {server}"),
     };
-    let place = match step.get("replaces").and_then(Value::as_str) {
-        Some(node) => format!(", in the place of server {node}"),
-        None => String::new(),
+    format!("volume {id}: {action}: {}", text(&step.reason))
+}
+
+fn step_line(id: VolumeId, dry_run: bool, step: &api::RepairStep) -> String {
+    let action = match (step.running, dry_run, step.in_place) {
+        (true, _, false) => "already copying to",
+        (true, _, true) => "already repairing the replica on",
+        (false, true, false) => "would copy to",
+        (false, true, true) => "would repair the replica on",
+        (false, false, false) => "started copying to",
+        (false, false, true) => "started repairing the replica on",
     };
-    let (server, address) = (text(step, "target"), text(step, "address"));
-    format!("volume {id} {does} server {server} at {address}{place}{}", problem(step))
+    let replacing = step.replaces.map(|node| format!(", replacing server {node}")).unwrap_or_default();
+    let (server, address) = (step.target, text(&step.address));
+    format!("volume {id}: {action} server {server} at {address}{replacing}{}", problem_suffix(&step.problem))
 }
 
 #[cfg(test)]
 mod tests {
+    use hay_command::Exit;
+    use hay_common::error::ErrorCode;
+    use hay_common::ids::VolumeId;
+    use serde_json::{Value, json};
+
     use super::*;
-    use hay_command::Output;
-    use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use crate::admin::testing::{MockGateway, error_body, merged, parse, sample_volume, uuid};
+
+    fn page(ids: &[u32], next: Option<u32>) -> Value {
+        let volumes: Vec<Value> = ids.iter().map(|id| sample_volume(json!({ "id": id }))).collect();
+        json!({ "volumes": volumes, "next": next, "version": 1 })
+    }
+
+    fn empty_plan(all_incomplete: bool) -> Value {
+        json!({ "volume": 5, "dry_run": false, "whole": 1, "wanted": 2, "steps": [], "cancelled": [], "unsure": all_incomplete })
+    }
 
     #[test]
-    fn what_is_begun_goes_on_or_is_given_up_is_said() {
-        let step = json!({ "target": "b", "address": "b:1", "replaces": "a", "running": true, "problem": "no room" });
-        assert_eq!(
-            step_line(3, false, &step),
-            "volume 3 is being copied to server b at b:1, in the place of server a; no room"
+    fn lines_describe_running_planned_and_cancelled_steps() {
+        let (id, a, b) = (VolumeId(3), uuid(1), uuid(2));
+        let step = |fields| {
+            let step =
+                json!({ "target": b, "address": "b:1", "in_place": false, "running": false, "problem": "" });
+            parse(merged(step, fields))
+        };
+        let running = step(json!({ "replaces": a, "running": true, "problem": "disk full" }));
+        let expected =
+            format!("volume 3: already copying to server {b} at b:1, replacing server {a}; disk full");
+        assert_eq!(step_line(id, false, &running), expected);
+        let expected = format!("volume 3: would repair the replica on server {b} at b:1");
+        assert_eq!(step_line(id, true, &step(json!({ "in_place": true }))), expected);
+        let cancelled = |stays: bool| {
+            parse(json!({ "target": b, "address": "b:1", "reason": "offline", "stays": stays }))
+        };
+        let expected = format!("volume 3: abandoned the replica on server {b} at b:1: offline");
+        assert_eq!(cancelled_line(id, false, &cancelled(false)), expected);
+        let expected = format!(
+            "volume 3: would cancel the repair on server {b} at b:1, which keeps its replica: offline"
         );
-        let step =
-            json!({ "target": "b", "address": "b:1", "replaces": null, "in_place": true, "problem": "" });
-        assert_eq!(step_line(3, true, &step), "volume 3 would be completed at server b at b:1");
-        let cancelled = json!({ "target": "b", "address": "b:1", "reason": "it died", "stays": false });
-        assert_eq!(
-            cancelled_line(3, false, &cancelled),
-            "volume 3's copy at server b at b:1 is given up: it died"
-        );
-        let cancelled = json!({ "target": "b", "address": "b:1", "reason": "it died", "stays": true });
-        assert!(
-            cancelled_line(3, true, &cancelled).contains("keeps what it has, would be given up: it died")
-        );
+        assert_eq!(cancelled_line(id, true, &cancelled(true)), expected);
     }
 
     #[tokio::test]
-    async fn a_repair_that_can_do_nothing_fails() {
-        let page = br#"{"volumes":[{"id":5}],"next":null}"#;
-        let plan = br#"{"volume":5,"whole":0,"wanted":1,"steps":[],"cancelled":[],"unsure":true}"#;
-        let bodies = [&plan[..], &page[..], &plan[..]];
-        let (client, _) = play(bodies.map(|body| Act::Answer(answer("200 OK", "", body))).into()).await;
-        let context =
-            || Context { client: client.clone(), out: Output::new(true), clock: SystemClock::shared() };
-        assert_eq!(volume_repair(5, (false, false, true), None, context()).await, Ok(Exit::Failed));
-        assert_eq!(repair_all(0, (false, true), None, context()).await, Ok(Exit::Failed));
+    async fn impossible_repair_fails() {
+        let gateway = MockGateway::start([empty_plan(true), page(&[5], None), empty_plan(true)]).await;
+        assert_eq!(volume_repair(5, (false, false, true), None, gateway.context()).await, Ok(Exit::Failed));
+        assert_eq!(repair_all(0, (false, true), None, gateway.context()).await, Ok(Exit::Failed));
     }
 
     #[tokio::test]
-    async fn what_can_not_be_repaired_keeps_no_other_from_it() {
-        let page = br#"{"volumes":[{"id":3},{"id":5}],"next":5}"#;
-        let last = br#"{"volumes":[{"id":9}],"next":null}"#;
-        let refused = br#"{"error":{"code":"unavailable","message":"no other volume server has room"}}"#;
-        let plan = br#"{"volume":5,"whole":1,"wanted":2,"steps":[],"cancelled":[],"unsure":false}"#;
-        let answers = [
-            answer("200 OK", "", page),
-            answer("200 OK", "", last),
-            answer("503 Service Unavailable", "", refused),
-            answer("200 OK", "", plan),
-            answer("200 OK", "", plan),
-        ];
-        let (client, log) = play(answers.into_iter().map(Act::Answer).collect()).await;
-        let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        assert_eq!(repair_all(0, (false, true), Some("a:1"), context).await, Ok(Exit::Partial));
-        let asked: Vec<String> = log.lock().iter().map(|asked| asked.head.clone()).collect();
-        let expected = [
-            "GET /api/nfs/volumes?after=0&limit=1000&lacking=true",
-            "GET /api/nfs/volumes?after=5&limit=1000&lacking=true",
-            "POST /api/nfs/volumes/3/repair?dry_run=false&give_up=false&without=a%3A1",
-            "POST /api/nfs/volumes/5/repair?dry_run=false",
-            "POST /api/nfs/volumes/9/repair?dry_run=false",
-        ];
-        assert_eq!(asked.len(), expected.len(), "{asked:?}");
-        assert!(asked.iter().zip(expected).all(|(asked, wanted)| asked.starts_with(wanted)), "{asked:?}");
+    async fn failed_repair_does_not_stop_the_others() {
+        let rejected = error_body(ErrorCode::Unavailable, "no other volume server has free space");
+        let responses =
+            [page(&[3, 5], Some(5)), page(&[9], None), rejected, empty_plan(false), empty_plan(false)];
+        let gateway = MockGateway::start(responses).await;
+        assert_eq!(repair_all(0, (false, true), Some("a:1"), gateway.context()).await, Ok(Exit::Partial));
+        let list = |after| format!("GET /api/nfs/volumes?after={after}&limit=1000&lacking=true");
+        let repair =
+            |id| format!("POST /api/nfs/volumes/{id}/repair?dry_run=false&give_up=false&without=a%3A1");
+        assert_eq!(gateway.requests(), [list(0), list(5), repair(3), repair(5), repair(9)]);
     }
 }

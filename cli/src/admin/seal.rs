@@ -1,100 +1,111 @@
 //! `hay volume seal`.
 
-use hay_command::{Context, Exit, Stop};
-use serde_json::{Value, json};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::ids::VolumeId;
+use hay_common::model::VolumeState;
+use hay_common::units::format_bytes;
+use serde_json::json;
 
-use super::fields::{size, text};
-use crate::ask::confirm;
+use super::display::joined;
+use crate::prompt::confirm;
 
 /// Seals volumes. Checks all of them before asking for confirmation, so a wrong id changes nothing.
-pub async fn volume_seal(ids: &[u32], dry_run: bool, yes: bool, context: Context) -> Result<Exit, Stop> {
-    let mut found = Vec::new();
+pub async fn volume_seal(
+    ids: &[u32],
+    dry_run: bool,
+    yes: bool,
+    context: Context,
+) -> Result<Exit, CommandError> {
+    let mut checked = Vec::new();
     for id in ids {
-        found.push(context.client.seal_volume(*id, true).await?);
+        checked.push(context.client.seal_volume(VolumeId(*id), true).await?);
     }
     if dry_run {
-        return tell(&found, true, None, &context);
+        return report(&checked, true, None, &context);
     }
-    let names: Vec<String> = ids.iter().map(ToString::to_string).collect();
-    let question = format!("Seal volume {} for good? Writers go to others.", names.join(", "));
-    let unasked = "a sealed volume never takes writes again, and there is no terminal to ask on: add --yes";
-    confirm(yes, &question, unasked, "nothing was sealed")?;
+    let question = format!("Permanently seal volume {}? New writes will go to other volumes.", joined(ids));
+    confirm(
+        yes,
+        &question,
+        "sealing a volume is permanent, and there is no terminal to confirm on; add --yes",
+        "no volume was sealed",
+    )?;
     let mut sealed = Vec::new();
     for id in ids {
-        match context.client.seal_volume(*id, false).await.map_err(Stop::from) {
+        match context.client.seal_volume(VolumeId(*id), false).await.map_err(CommandError::from) {
             Ok(volume) => sealed.push(volume),
-            Err(stop) if sealed.is_empty() => return Err(stop),
-            Err(stop) => return tell(&sealed, false, Some(&stop), &context),
+            Err(error) if sealed.is_empty() => return Err(error),
+            Err(error) => return report(&sealed, false, Some(&error), &context),
         }
     }
-    tell(&sealed, false, None, &context)
+    report(&sealed, false, None, &context)
 }
 
 /// Prints the sealed volumes and the error, if any, that stopped the rest.
-fn tell(volumes: &[Value], dry_run: bool, failed: Option<&Stop>, context: &Context) -> Result<Exit, Stop> {
-    if let Some(stop) = failed {
-        context.out.note(format_args!("hay: {}", stop.message));
+fn report(
+    volumes: &[api::Volume],
+    dry_run: bool,
+    failure: Option<&CommandError>,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    if let Some(error) = failure {
+        context.out.note(format_args!("hay: {}", error.message));
     }
     if context.out.json() {
-        let error = failed.map(|stop| json!({ "code": stop.code, "message": stop.message }));
+        let error = failure.map(|error| json!({ "code": error.code, "message": error.message }));
         context.out.value(&json!({ "dry_run": dry_run, "volumes": volumes, "error": error }))?;
     } else {
-        for volume in volumes {
-            context.out.line(line(volume, dry_run))?;
-        }
+        volumes.iter().try_for_each(|volume| context.out.line(line(volume, dry_run)))?;
     }
-    Ok(if failed.is_some() { Exit::Partial } else { Exit::Ok })
+    Ok(if failure.is_some() { Exit::Partial } else { Exit::Ok })
 }
 
-fn line(volume: &Value, dry_run: bool) -> String {
-    let (id, state, needles) = (text(volume, "id"), text(volume, "state"), text(volume, "needles"));
-    let holds = format!("{needles} needles, {}", size(volume, "size_bytes"));
-    match (state.as_str(), dry_run) {
-        ("sealed", true) => format!("volume {id} ({holds}) is sealed already"),
-        (_, true) => format!("volume {id} ({holds}) would be sealed"),
-        ("sealed", false) if needles == "0" => {
-            format!("volume {id} is sealed; nothing was stored there, so it goes from the map")
+fn line(volume: &api::Volume, dry_run: bool) -> String {
+    let (id, size) = (volume.id, format!("{} needles, {}", volume.needles, format_bytes(volume.size_bytes)));
+    match (volume.state == VolumeState::Sealed, dry_run) {
+        (true, true) => format!("volume {id} ({size}) is already sealed"),
+        (false, true) => format!("volume {id} ({size}) would be sealed"),
+        (true, false) if volume.needles == 0 => {
+            format!("volume {id} is sealed; it is empty and will be removed")
         }
-        ("sealed", false) => format!("volume {id} ({holds}) is sealed"),
-        (_, false) => {
-            format!(
-                "volume {id} takes no more writes; not all its servers have said so yet: see `hay volume show {id}`"
-            )
-        }
+        (true, false) => format!("volume {id} ({size}) is sealed"),
+        (false, false) => format!(
+            "volume {id} is being sealed, and not all its servers have confirmed; see `hay volume show {id}`"
+        ),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hay_command::Output;
-    use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_common::error::ErrorCode;
 
     use super::*;
+    use crate::admin::testing::{MockGateway, error_body, parse, sample_volume};
 
     #[tokio::test]
-    async fn a_wrong_number_among_others_seals_nothing() {
-        let well = br#"{"id":3,"state":"writable","needles":7,"size_bytes":900}"#;
-        let missing = br#"{"error":{"code":"not_found","message":"volume 9 can't be sealed: there is no such volume"}}"#;
-        let answers = [answer("200 OK", "", well), answer("404 Not Found", "", missing)];
-        let (client, log) = play(answers.into_iter().map(Act::Answer).collect()).await;
-        let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        let stop = volume_seal(&[3, 9], false, true, context).await.unwrap_err();
-        assert_eq!(stop.exit, Exit::NotFound);
-        let asked: Vec<String> = log.lock().iter().map(|asked| asked.head.clone()).collect();
-        assert!(
-            asked.len() == 2 && asked.iter().all(|head| head.contains("/seal?dry_run=true ")),
-            "{asked:?}"
+    async fn one_unknown_id_seals_nothing() {
+        let missing = error_body(ErrorCode::NotFound, "volume 9 does not exist");
+        let gateway = MockGateway::start([sample_volume(json!({})), missing]).await;
+        assert_eq!(
+            volume_seal(&[3, 9], false, true, gateway.context()).await.unwrap_err().exit,
+            Exit::NotFound
+        );
+        assert_eq!(
+            gateway.requests(),
+            [3, 9].map(|id| format!("POST /api/nfs/volumes/{id}/seal?dry_run=true"))
         );
     }
 
     #[test]
-    fn what_becomes_of_a_volume_is_said() {
-        let volume = |state: &str, needles: u64| json!({ "id": 3, "state": state, "needles": needles, "size_bytes": 900 });
+    fn line_describes_each_outcome() {
+        let volume = |state: &str, needles: u64| {
+            parse(sample_volume(json!({ "state": state, "needles": needles, "size_bytes": 900 })))
+        };
         assert_eq!(line(&volume("writable", 7), true), "volume 3 (7 needles, 900 B) would be sealed");
-        assert_eq!(line(&volume("sealed", 7), true), "volume 3 (7 needles, 900 B) is sealed already");
+        assert_eq!(line(&volume("sealed", 7), true), "volume 3 (7 needles, 900 B) is already sealed");
         assert_eq!(line(&volume("sealed", 7), false), "volume 3 (7 needles, 900 B) is sealed");
-        assert!(line(&volume("sealed", 0), false).contains("goes from the map"));
+        assert!(line(&volume("sealed", 0), false).contains("will be removed"));
         assert!(line(&volume("writable", 7), false).contains("hay volume show 3"));
     }
 }

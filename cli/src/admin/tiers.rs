@@ -1,28 +1,30 @@
 //! `hay tier status`, `show` and `plan`.
 
-use hay_command::{Context, Exit, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
 use hay_common::text::shown;
 use hay_common::tiers::{JobList, Tier, TierStatus, TierUsage};
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
-use serde_json::Value;
 
-use super::fields::{at, list, print, table, text};
+use super::display::{joined, print, table, text};
 use crate::flags::TierCommand;
 
 const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatically.\n\
                            To turn it on, configure storage.tiers; see docs/tiering.md.";
 
 /// Runs a `hay tier` command.
-pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, Stop> {
+pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, CommandError> {
     let Context { client, out, .. } = context;
     match command {
         TierCommand::Status => print(out, &client.tier_status().await?, status_text),
         TierCommand::Plan => print(out, &client.tier_plan().await?, plan_text),
         TierCommand::Show { path } => {
             let path = RemotePath::parse(&path)?;
-            let file =
-                client.file_tier(&path).await.map_err(|error| Stop::from(error).about(&path.shown()))?;
+            let file = client
+                .file_tier(&path)
+                .await
+                .map_err(|error| CommandError::from(error).about(&path.shown()))?;
             print(out, &file, file_text)
         }
     }
@@ -36,7 +38,7 @@ fn status_text(status: &TierStatus) -> String {
         lines.push(TIERING_OFF.to_owned());
     }
     lines.push(format!("moves in progress  {}", status.jobs));
-    lines.push(format!("moved so far       {}", show_bytes(status.moved_bytes)));
+    lines.push(format!("moved so far       {}", format_bytes(status.moved_bytes)));
     lines.push(format!("bucket requests    {}", status.bucket_requests));
     lines.extend(status.problems.iter().map(|problem| format!("problem: {}", shown(problem))));
     lines.join("\n")
@@ -50,9 +52,9 @@ fn usage_row(usage: &TierUsage) -> Vec<String> {
         usage.tier.to_string(),
         usage.servers.to_string(),
         usage.volumes.to_string(),
-        format!("{}{fullness}", show_bytes(usage.used_bytes)),
-        usage.capacity_bytes.map_or_else(|| "unlimited".to_owned(), show_bytes),
-        if usage.tier == Tier::Hot { show_bytes(usage.promoted_bytes) } else { "-".to_owned() },
+        format!("{}{fullness}", format_bytes(usage.used_bytes)),
+        usage.capacity_bytes.map_or_else(|| "unlimited".to_owned(), format_bytes),
+        if usage.tier == Tier::Hot { format_bytes(usage.promoted_bytes) } else { "-".to_owned() },
         usage.reads.to_string(),
         format!("{:.1} %", usage.read_share * 100.0),
     ]
@@ -70,7 +72,7 @@ fn plan_text(plan: &JobList) -> String {
             job.volume.to_string(),
             job.from.to_string(),
             job.to.to_string(),
-            show_bytes(job.total_bytes),
+            format_bytes(job.total_bytes),
             format!("{reason}{}", problem.unwrap_or_default()),
         ]);
     }
@@ -78,19 +80,14 @@ fn plan_text(plan: &JobList) -> String {
     format!("{}{more}", rows.trim_fmt())
 }
 
-fn file_text(file: &Value) -> String {
-    let in_tier = |tier: Tier| {
-        let bytes = at(file, &["bytes", tier.name()])?.as_u64().filter(|bytes| *bytes > 0)?;
-        Some(format!("{} {tier}", show_bytes(bytes)))
-    };
-    let joined = |parts: Vec<String>| if parts.is_empty() { "-".to_owned() } else { parts.join(", ") };
-    let bytes = joined(Tier::ALL.into_iter().filter_map(in_tier).collect());
-    let volumes = joined(list(file, &["volumes"]).iter().map(Value::to_string).collect());
-    format!(
-        "path     {}\ntier     {}\nbytes    {bytes}\nvolumes  {volumes}",
-        text(file, "path"),
-        text(file, "tier")
-    )
+fn file_text(file: &api::FileTier) -> String {
+    let api::TierBytes { hot, warm, cold } = file.bytes;
+    let tiers = [(hot, Tier::Hot), (warm, Tier::Warm), (cold, Tier::Cold)]
+        .into_iter()
+        .filter(|(bytes, _)| *bytes > 0);
+    let bytes = text(joined(tiers.map(|(bytes, tier)| format!("{} {tier}", format_bytes(bytes)))));
+    let volumes = text(joined(&file.volumes));
+    format!("path     {}\ntier     {}\nbytes    {bytes}\nvolumes  {volumes}", text(&file.path), file.tier)
 }
 
 #[cfg(test)]
@@ -98,8 +95,8 @@ mod tests {
     use hay_common::tiers::{Job, JobState, MoveReason};
     use serde_json::json;
 
-    use super::super::jobs::tests::{job_in, words};
     use super::*;
+    use crate::admin::testing::{job_in, parse, words};
 
     fn status(automatic: bool) -> TierStatus {
         let hot = TierUsage {
@@ -125,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_has_a_row_for_each_tier_and_names_problems() {
+    fn status_has_a_row_for_each_tier_and_names_problems() {
         let expected = [
             "TIER SERVERS VOLUMES USED CAPACITY PROMOTED READS SHARE",
             "hot 1 4 600 B (75 %) 800 B 100 B 7 87.5 %",
@@ -141,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_gives_a_reason_for_each_move() {
+    fn plan_gives_a_reason_for_each_move() {
         assert_eq!(plan_text(&JobList { jobs: Vec::new(), more: false }), "no volume would move now");
         let jobs = vec![Job { id: None, ..job_in(JobState::Planned) }];
         let lines = words(&plan_text(&JobList { jobs, more: true }));
@@ -150,11 +147,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_shows_only_the_tiers_that_hold_its_bytes() {
+    fn file_shows_only_the_tiers_that_hold_its_bytes() {
         let bytes = json!({ "hot": 10, "warm": 0, "cold": 20 });
         let file = json!({ "path": "/a", "tier": "cold", "bytes": bytes, "volumes": [3, 5] });
         assert_eq!(
-            file_text(&file),
+            file_text(&parse(file)),
             "path     /a\ntier     cold\nbytes    10 B hot, 20 B cold\nvolumes  3, 5"
         );
     }

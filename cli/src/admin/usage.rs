@@ -1,46 +1,43 @@
 //! `hay usage`.
 
-use hay_command::{Context, Exit, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::text::shown;
-use serde_json::Value;
+use hay_common::units::format_bytes;
+use serde_json::json;
 
-use super::fields::{list, size, text};
+use super::display::text;
 
 /// Prints the usage and quota of the caller's tenant.
-pub async fn usage(context: Context) -> Result<Exit, Stop> {
-    let usage = context.client.usage().await?;
-    if context.out.json() {
-        context.out.value(&usage)?;
-        return Ok(Exit::Ok);
+pub async fn usage(context: Context) -> Result<Exit, CommandError> {
+    let tenant = context.client.usage().await?;
+    match context.out.json() {
+        true => context.out.value(&json!(tenant))?,
+        false => print_usage("tenant", &tenant.usage, context.out)?,
     }
-    show("tenant", &usage, &context)?;
     Ok(Exit::Ok)
 }
 
-/// Prints usage and quota as text. `what` is the label: "tenant" or "namespace".
-pub fn show(what: &str, usage: &Value, context: &Context) -> Result<(), Stop> {
-    let quota = usage.get("quota").unwrap_or(&Value::Null);
-    let of = |shown: fn(&Value, &str) -> String, hard: &str, soft: &str| {
-        let limit = |name, word: &str| match quota.get(name) {
-            None | Some(Value::Null) => String::new(),
-            Some(_) => format!(" {word} {}", shown(quota, name)),
-        };
-        format!("{}{}", limit(hard, "of"), limit(soft, "with a soft limit of"))
+/// Prints usage and quota as text. `label` is "tenant" or "namespace".
+pub fn print_usage(label: &str, usage: &api::TreeUsage, out: Output) -> std::io::Result<()> {
+    let limits = |format: fn(u64) -> String, hard: Option<u64>, soft: Option<u64>| {
+        let hard = hard.map(|limit| format!(" of {}", format(limit))).unwrap_or_default();
+        let soft = soft.map(|limit| format!(" with a soft limit of {}", format(limit))).unwrap_or_default();
+        format!("{hard}{soft}")
     };
-    context.out.line(format_args!("{what:<14}{}", text(usage, "name")))?;
-    let limits = of(size, "hard_bytes", "soft_bytes");
-    context.out.line(format_args!("logical size  {}{limits}", size(usage, "logical_bytes")))?;
-    if usage.get("uploading_bytes").and_then(Value::as_u64).is_some_and(|bytes| bytes > 0) {
-        context.out.line(format_args!("uploading     {}", size(usage, "uploading_bytes")))?;
+    let quota = usage.quota;
+    out.line(format_args!("{label:<14}{}", text(&usage.name)))?;
+    let byte_limits = limits(format_bytes, quota.hard_bytes, quota.soft_bytes);
+    out.line(format_args!("logical size  {}{byte_limits}", format_bytes(usage.logical_bytes)))?;
+    if usage.uploading_bytes > 0 {
+        out.line(format_args!("uploading     {}", format_bytes(usage.uploading_bytes)))?;
     }
-    let limits = of(text, "hard_objects", "soft_objects");
-    let count = |name| usage.get(name).and_then(Value::as_u64).unwrap_or_default();
-    let objects = count("files").saturating_add(count("directories"));
-    context.out.line(format_args!("objects       {objects}{limits}"))?;
-    context.out.line(format_args!("files         {}", text(usage, "files")))?;
-    context.out.line(format_args!("directories   {}", text(usage, "directories")))?;
-    for warning in list(usage, &["warnings"]).iter().filter_map(Value::as_str) {
-        context.out.note(format_args!("hay: warning: {}", shown(warning)))
+    let object_limits = limits(text, quota.hard_objects, quota.soft_objects);
+    out.line(format_args!("objects       {}{object_limits}", usage.files.saturating_add(usage.directories)))?;
+    out.line(format_args!("files         {}", usage.files))?;
+    out.line(format_args!("directories   {}", usage.directories))?;
+    for warning in &usage.warnings {
+        out.note(format_args!("hay: warning: {}", shown(warning)));
     }
     Ok(())
 }

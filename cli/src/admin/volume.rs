@@ -2,39 +2,40 @@
 
 use std::io::Write;
 
-use hay_command::{Context, Exit, Stop};
-use hay_common::units::show_time;
-use serde_json::Value;
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::ids::VolumeId;
+use hay_common::units::{format_bytes, format_time};
+use serde_json::json;
 
-use super::chores::{background, background_lines};
-use super::fields::{list, number, size, table, text};
-use crate::limits::VOLUMES_ASKED_AT_ONCE;
+use super::display::{optional, print, table, text, variant_name};
+use super::maintenance::{recent_jobs, status_lines};
+use super::paging::next_volume_cursor;
 
-/// Lists all volumes, or with `lacking` the sealed ones that need repair.
-pub async fn volume_list(lacking: bool, context: Context) -> Result<Exit, Stop> {
+/// Lists all volumes, or only the sealed ones that need repair.
+pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit, CommandError> {
     let mut rows = table(&["ID", "CLASS", "STATE", "EPOCH", "NEEDLES", "SIZE", "GARBAGE", "MEMBERS"]);
-    let json = context.out.json();
-    let mut after = 0;
-    let mut first = true;
-    if json {
+    let as_json = context.out.json();
+    let (mut after, mut is_first) = (VolumeId(0), true);
+    if as_json {
         write!(std::io::stdout().lock(), "{{\"volumes\":[")?;
     }
     loop {
-        let page = context.client.volumes(after, lacking).await?;
-        for volume in list(&page, &["volumes"]) {
-            if json {
-                let comma = if std::mem::take(&mut first) { "" } else { "," };
-                write!(std::io::stdout().lock(), "{comma}{volume}")?;
+        let page = context.client.volumes(after, needing_repair).await?;
+        for volume in &page.volumes {
+            if as_json {
+                let comma = if std::mem::take(&mut is_first) { "" } else { "," };
+                write!(std::io::stdout().lock(), "{comma}{}", json!(volume))?;
             } else {
                 rows.add_row(row(volume));
             }
         }
-        match next(&page, after) {
+        match next_volume_cursor(&page, after) {
             Some(next) => after = next,
             None => break,
         }
     }
-    if json {
+    if as_json {
         std::io::stdout().lock().write_all(b"]}\n")?;
     } else {
         context.out.line(rows.trim_fmt())?;
@@ -42,148 +43,78 @@ pub async fn volume_list(lacking: bool, context: Context) -> Result<Exit, Stop> 
     Ok(Exit::Ok)
 }
 
-/// Returns the next page's cursor. It must advance, so that a faulty server cannot cause an endless loop.
-fn next(page: &Value, after: u64) -> Option<u64> {
-    let next = page.get("next")?;
-    let next = next.as_u64().or_else(|| next.as_str()?.parse().ok())?;
-    (next > after).then_some(next)
-}
-
-/// Returns the ids of up to [`VOLUMES_ASKED_AT_ONCE`] volumes after `after` that satisfy `is_meant`, and
-/// whether there are more.
-pub(super) async fn first_volumes(
-    mut after: u64,
-    lacking: bool,
-    is_meant: impl Fn(&Value) -> bool,
-    context: &Context,
-) -> Result<(Vec<u64>, bool), Stop> {
-    let mut found = Vec::new();
-    loop {
-        let page = context.client.volumes(after, lacking).await?;
-        let meant = list(&page, &["volumes"]).iter().filter(|volume| is_meant(volume));
-        found.extend(meant.filter_map(|volume| volume.get("id")?.as_u64()));
-        let next = next(&page, after);
-        if found.len() > VOLUMES_ASKED_AT_ONCE {
-            found.truncate(VOLUMES_ASKED_AT_ONCE);
-            return Ok((found, true));
-        }
-        match next {
-            Some(next) => after = next,
-            None => return Ok((found, false)),
-        }
-    }
-}
-
-fn row(volume: &Value) -> Vec<String> {
-    let members: Vec<String> = list(volume, &["members"]).iter().map(member).collect();
-    vec![
-        text(volume, "id"),
-        text(volume, "class"),
-        text(volume, "state"),
-        text(volume, "epoch"),
-        text(volume, "needles"),
-        size(volume, "size_bytes"),
-        size(volume, "garbage_bytes"),
-        members.join(", "),
+fn row(volume: &api::Volume) -> [String; 8] {
+    [
+        text(volume.id),
+        variant_name(volume.class),
+        variant_name(volume.state),
+        text(volume.epoch),
+        text(volume.needles),
+        format_bytes(volume.size_bytes),
+        format_bytes(volume.garbage_bytes),
+        volume.members.iter().map(replica_label).collect::<Vec<_>>().join(", "),
     ]
 }
 
-fn member(member: &Value) -> String {
-    let is = |field: &str| member.get(field).and_then(Value::as_bool);
-    let state = if is("alive") == Some(false) {
-        " (dead)"
-    } else if is("filling") == Some(true) {
-        " (filling)"
-    } else if is("completing") == Some(true) {
-        " (being completed)"
-    } else if is("incomplete") == Some(true) {
-        " (may lack needles)"
-    } else if number(member, "damaged") > 0 {
-        " (damaged)"
-    } else if is("differs") == Some(true) {
-        " (holds other needles)"
-    } else {
-        ""
-    };
-    format!("{}{state}", text(member, "address"))
+/// Formats a replica's address and its most important condition.
+fn replica_label(replica: &api::Replica) -> String {
+    let conditions = [
+        (!replica.alive, " (dead)"),
+        (replica.copying, " (being copied)"),
+        (replica.catching_up, " (being repaired)"),
+        (replica.incomplete, " (may be incomplete)"),
+        (replica.damaged > 0, " (damaged)"),
+        (replica.divergent, " (divergent)"),
+    ];
+    let condition = conditions.into_iter().find_map(|(applies, label)| applies.then_some(label));
+    format!("{}{}", text(&replica.address), condition.unwrap_or_default())
 }
 
 /// Prints one volume with its replicas and background jobs.
-pub async fn volume_show(id: u32, context: Context) -> Result<Exit, Stop> {
-    let mut volume =
-        context.client.volume(id).await.map_err(|error| Stop::from(error).about(&format!("volume {id}")))?;
-    let works = background(id.into(), &context).await;
-    if context.out.json() {
-        if let Some(fields) = volume.as_object_mut() {
-            fields.extend(works.into_iter().map(|(chore, servers)| (chore.name().to_owned(), servers)));
-        }
-        context.out.value(&volume)?;
-        return Ok(Exit::Ok);
+pub async fn volume_show(id: u32, context: Context) -> Result<Exit, CommandError> {
+    let volume = context.client.volume(VolumeId(id)).await;
+    let volume = volume.map_err(|error| CommandError::from(error).about(&format!("volume {id}")))?;
+    let jobs = recent_jobs(volume.id, &context).await;
+    let mut result = json!(volume);
+    if let Some(fields) = result.as_object_mut() {
+        fields.extend(jobs.iter().map(|(job, statuses)| (job.name().to_owned(), json!(statuses))));
     }
-    for (name, field) in [
-        ("volume", "id"),
-        ("class", "class"),
-        ("state", "state"),
-        ("epoch", "epoch"),
-        ("tier", "tier"),
-        ("collection", "collection"),
-        ("needles", "needles"),
-        ("read-only", "read_only_reason"),
-    ] {
-        context.out.line(format_args!("{name:<12}{}", text(&volume, field)))?;
+    let properties = [
+        ("volume", text(volume.id)),
+        ("class", variant_name(volume.class)),
+        ("state", variant_name(volume.state)),
+        ("epoch", text(volume.epoch)),
+        ("tier", text(&volume.tier)),
+        ("collection", text(&volume.collection)),
+        ("needles", text(volume.needles)),
+        ("read-only", optional(volume.read_only_reason.as_ref())),
+        ("size", format_bytes(volume.size_bytes)),
+        ("garbage", garbage_text(&volume)),
+    ];
+    let mut lines: Vec<String> =
+        properties.iter().map(|(name, value)| format!("{name:<12}{value}")).collect();
+    for (index, replica) in volume.members.iter().enumerate() {
+        let scrubbed = match replica.scrubbed_ms {
+            0 => String::new(),
+            ms => format!("  scrubbed {}", format_time(ms)),
+        };
+        let (label, problem) = (replica_label(replica), problem_suffix(&replica.problem));
+        lines.push(format!("member {index}    {label}  node {}{scrubbed}{problem}", replica.node));
     }
-    context.out.line(format_args!("size        {}", size(&volume, "size_bytes")))?;
-    context.out.line(format_args!("garbage     {}{}", size(&volume, "garbage_bytes"), share(&volume)))?;
-    for (number, entry) in list(&volume, &["members"]).iter().enumerate() {
-        context.out.line(format_args!(
-            "member {number}    {}  node {}{}{}",
-            member(entry),
-            text(entry, "node"),
-            scrubbed(entry),
-            problem(entry)
-        ))?;
-    }
-    for line in works.iter().flat_map(|(chore, servers)| background_lines(*chore, servers)) {
-        context.out.line(format_args!("background  {line}"))?;
-    }
-    Ok(Exit::Ok)
+    let job_lines = jobs.iter().flat_map(|(job, statuses)| status_lines(*job, statuses));
+    lines.extend(job_lines.map(|line| format!("background  {line}")));
+    print(context.out, &result, |_| lines.join("\n"))
 }
 
-/// Formats the percentage of a volume that is garbage.
-fn share(volume: &Value) -> String {
-    match (number(volume, "garbage_bytes"), number(volume, "size_bytes")) {
-        (0, _) | (_, 0) => String::new(),
-        (garbage, size) => format!(" ({} %)", garbage.saturating_mul(100) / size),
-    }
-}
-
-/// Formats the time of a replica's last scrub.
-fn scrubbed(member: &Value) -> String {
-    match number(member, "scrubbed_ms") {
-        0 => String::new(),
-        ms => format!("  read through {}", show_time(ms)),
+/// Formats the amount of garbage in a volume, with its percentage.
+fn garbage_text(volume: &api::Volume) -> String {
+    match (volume.garbage_bytes, volume.size_bytes) {
+        (garbage @ 0, _) | (garbage, 0) => format_bytes(garbage),
+        (garbage, size) => format!("{} ({} %)", format_bytes(garbage), garbage.saturating_mul(100) / size),
     }
 }
 
 /// Formats a replica's problem, if any, as a suffix for its line.
-pub(super) fn problem(value: &Value) -> String {
-    match value.get("problem").and_then(Value::as_str) {
-        None | Some("") => String::new(),
-        Some(problem) => format!("; {problem}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn pages_end_even_if_the_server_repeats_itself() {
-        assert_eq!(next(&json!({ "volumes": [] }), 0), None);
-        assert_eq!(next(&json!({ "next": null }), 0), None);
-        assert_eq!(next(&json!({ "next": 7 }), 3), Some(7));
-        assert_eq!(next(&json!({ "next": "7" }), 3), Some(7));
-        assert_eq!(next(&json!({ "next": 7 }), 7), None);
-    }
+pub(super) fn problem_suffix(problem: &str) -> String {
+    if problem.is_empty() { String::new() } else { format!("; {problem}") }
 }

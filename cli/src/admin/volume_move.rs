@@ -1,48 +1,49 @@
 //! `hay volume move`: starts a move and optionally follows it to its end.
 
-use hay_command::{Context, Exit, Progress, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
+use hay_common::ids::VolumeId;
 use hay_common::text::shown;
 use hay_common::tiers::{Job, JobState, Tier};
-use hay_common::units::show_bytes;
-use serde_json::Value;
+use hay_common::units::format_bytes;
 
-use super::fields::{list, print, text};
+use super::display::print;
 use crate::flags::MoveArgs;
 use crate::limits::MOVE_POLL_INTERVAL;
 
 /// Starts the move and, with `--wait`, reports whether the volume arrived.
-pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, CommandError> {
     let job = context.client.move_volume(args.id, &args.to, args.dry_run).await?;
-    let what = format!("volume {} ({})", job.volume, show_bytes(job.total_bytes));
+    let volume_label = format!("volume {} ({})", job.volume, format_bytes(job.total_bytes));
     let route = format!("from {} to {}", job.from, shown(&args.to));
     let line = match job.id.filter(|_| !args.dry_run) {
-        None => format!("{what} would move {route}"),
+        None => format!("{volume_label} would move {route}"),
         Some(id) if args.wait => {
             wait(id, &args, &context).await?;
-            format!("{what} has moved {route}")
+            format!("{volume_label} has moved {route}")
         }
-        Some(id) => format!("{what} is moving {route} as job {id}; see `hay job list`"),
+        Some(id) => format!("{volume_label} is moving {route} as job {id}; see `hay job list`"),
     };
     print(context.out, &job, |_| line)
 }
 
-async fn wait(id: u64, args: &MoveArgs, context: &Context) -> Result<(), Stop> {
+async fn wait(id: u64, args: &MoveArgs, context: &Context) -> Result<(), CommandError> {
     let progress = if context.out.json() { Progress::hidden() } else { Progress::new("moving") };
-    let mut watch = Watch { progress, done_bytes: 0, total_bytes: 0, problem: None };
-    let followed = watch.follow(id, args, context).await;
-    watch.progress.finish();
-    let cause = match followed.map_err(|stop| stop.about(&format!("job {id} may still be running")))? {
+    let mut tracker = MoveTracker { progress, done_bytes: 0, total_bytes: 0, problem: None };
+    let followed = tracker.follow(id, args, context).await;
+    tracker.progress.finish();
+    let cause = match followed.map_err(|failure| failure.about(&format!("job {id} may still be running")))? {
         Outcome::Arrived => return Ok(()),
         Outcome::Removed => "the volume was removed, as happens when it is sealed and empty".to_owned(),
         Outcome::Elsewhere => {
             let problem =
-                watch.problem.map(|problem| format!(" (last problem: {problem})")).unwrap_or_default();
+                tracker.problem.map(|problem| format!(" (last problem: {problem})")).unwrap_or_default();
             format!("job {id} was cancelled or failed{problem}; see `hay volume show {}`", args.id)
         }
     };
     let message = format!("volume {} did not arrive at {}: {cause}", args.id, shown(&args.to));
-    Err(Stop { exit: Exit::Failed, code: "move_failed".into(), message })
+    Err(CommandError { exit: Exit::Failed, code: "move_failed".into(), message })
 }
 
 /// Where a volume is, compared with the destination of its move.
@@ -54,16 +55,16 @@ enum Outcome {
 }
 
 /// What has been shown of a move so far.
-struct Watch {
+struct MoveTracker {
     progress: Progress,
     done_bytes: u64,
     total_bytes: u64,
     problem: Option<String>,
 }
 
-impl Watch {
+impl MoveTracker {
     /// Polls until job `id` is no longer listed.
-    async fn follow(&mut self, id: u64, args: &MoveArgs, context: &Context) -> Result<Outcome, Stop> {
+    async fn follow(&mut self, id: u64, args: &MoveArgs, context: &Context) -> Result<Outcome, CommandError> {
         let mut outcome = Outcome::Elsewhere;
         loop {
             let listed = context.client.jobs().await?;
@@ -89,7 +90,7 @@ impl Watch {
         self.total_bytes = self.total_bytes.max(job.total_bytes);
         // The count restarts with each replica, and after a pause or a failure.
         if job.done_bytes < self.done_bytes {
-            self.progress.take_back();
+            self.progress.rewind();
             self.done_bytes = 0;
         }
         self.progress.advance(job.done_bytes - self.done_bytes);
@@ -98,7 +99,7 @@ impl Watch {
 
     fn show_problem(&mut self, problem: Option<String>, context: &Context) {
         if let Some(problem) = problem.filter(|problem| self.problem.as_ref() != Some(problem)) {
-            self.progress.say(|| context.out.note(format_args!("hay: {problem}")));
+            self.progress.suspend(|| context.out.note(format_args!("hay: {problem}")));
             self.problem = Some(problem);
         }
     }
@@ -109,8 +110,8 @@ fn problem_of(job: &Job) -> Option<String> {
     job.problem.as_deref().map(shown).or_else(paused)
 }
 
-async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, Stop> {
-    match context.client.volume(args.id).await {
+async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, CommandError> {
+    match context.client.volume(VolumeId(args.id)).await {
         Ok(volume) if is_at(&volume, &args.to) => Ok(Outcome::Arrived),
         Ok(_) => Ok(Outcome::Elsewhere),
         Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(Outcome::Removed),
@@ -119,34 +120,34 @@ async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, Stop> {
 }
 
 /// Whether the volume is in the tier `to`, or has a complete replica on the server `to`.
-fn is_at(volume: &Value, to: &str) -> bool {
-    if let Some(tier) = Tier::of_label(&to.to_ascii_lowercase()) {
-        return Tier::of_label(&text(volume, "tier")) == Some(tier);
+fn is_at(volume: &api::Volume, to: &str) -> bool {
+    if let Some(tier) = Tier::from_label(&to.to_ascii_lowercase()) {
+        return Tier::from_label(&volume.tier) == Some(tier);
     }
-    list(volume, &["members"]).iter().any(|member| {
-        let is_named = text(member, "address") == to || text(member, "node").eq_ignore_ascii_case(to);
-        is_named && member.get("filling").and_then(Value::as_bool) != Some(true)
+    volume.members.iter().any(|replica| {
+        let is_named = replica.address == to || replica.node.to_string().eq_ignore_ascii_case(to);
+        is_named && !replica.copying
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
-    use super::super::jobs::tests::{job_in, serve};
     use super::*;
+    use crate::admin::testing::{MockGateway, job_in, parse, sample_replica, sample_volume, uuid};
 
     fn listed(jobs: &[Job]) -> Value {
         json!({ "jobs": jobs, "more": false })
     }
 
     /// Runs `hay volume move 3 --to warm --wait`, and checks that it consumes all of `polls`.
-    async fn wait_through(polls: &[Value]) -> Result<Exit, Stop> {
-        let (context, log) = serve(&[&[json!(job_in(JobState::Sealing))], polls].concat()).await;
+    async fn wait_through(polls: &[Value]) -> Result<Exit, CommandError> {
+        let gateway = MockGateway::start([&[json!(job_in(JobState::Sealing))], polls].concat()).await;
         let args = MoveArgs { id: 3, to: "warm".to_owned(), wait: true, dry_run: false };
-        let ended = volume_move(args, context).await;
-        assert!(log.lock()[0].head.starts_with("POST /api/nfs/volumes/3/move?to=warm&dry_run=false "));
-        assert_eq!(log.lock().len(), 1 + polls.len());
+        let ended = volume_move(args, gateway.context()).await;
+        assert_eq!(gateway.requests()[0], "POST /api/nfs/volumes/3/move?to=warm&dry_run=false");
+        assert_eq!(gateway.requests().len(), 1 + polls.len());
         ended
     }
 
@@ -156,33 +157,43 @@ mod tests {
         let polls = [
             listed(&[job_in(JobState::Copying)]),
             listed(&[job_in(JobState::Releasing)]),
-            json!({ "tier": "warm" }),
+            sample_volume(json!({ "tier": "warm" })),
             listed(&[next_move]),
         ];
         assert_eq!(wait_through(&polls).await, Ok(Exit::Ok));
     }
 
     #[tokio::test]
-    async fn a_move_that_ends_elsewhere_fails_with_its_last_problem() {
+    async fn move_that_ends_elsewhere_fails_with_its_last_problem() {
         let blocked = Job { problem: Some("the target is full".to_owned()), ..job_in(JobState::Waiting) };
-        let stop =
-            wait_through(&[listed(&[blocked]), listed(&[]), json!({ "tier": "hot" })]).await.unwrap_err();
-        assert_eq!((stop.exit, stop.code.as_str()), (Exit::Failed, "move_failed"));
-        assert!(stop.message.contains("the target is full"), "{}", stop.message);
+        let failure =
+            wait_through(&[listed(&[blocked]), listed(&[]), sample_volume(json!({ "tier": "hot" }))])
+                .await
+                .unwrap_err();
+        assert_eq!((failure.exit, failure.code.as_str()), (Exit::Failed, "move_failed"));
+        assert!(failure.message.contains("the target is full"), "{}", failure.message);
     }
 
     #[tokio::test]
-    async fn a_truncated_list_does_not_end_the_wait() {
+    async fn truncated_list_does_not_end_the_wait() {
         let truncated = json!({ "jobs": [], "more": true });
-        let polls = [truncated, json!({ "tier": "hot" }), listed(&[]), json!({ "tier": "warm" })];
+        let polls = [
+            truncated,
+            sample_volume(json!({ "tier": "hot" })),
+            listed(&[]),
+            sample_volume(json!({ "tier": "warm" })),
+        ];
         assert_eq!(wait_through(&polls).await, Ok(Exit::Ok));
     }
 
     #[test]
-    fn a_replica_has_arrived_once_it_is_complete() {
-        let volume =
-            |filling: bool| json!({ "members": [{ "node": "ab", "address": "b:1", "filling": filling }] });
-        assert!(is_at(&volume(false), "b:1") && is_at(&volume(false), "ab"));
+    fn replica_has_arrived_once_it_is_complete() {
+        let volume = |filling: bool| {
+            parse(sample_volume(
+                json!({ "members": [sample_replica(json!({ "address": "b:1", "filling": filling }))] }),
+            ))
+        };
+        assert!(is_at(&volume(false), "b:1") && is_at(&volume(false), &uuid(1)));
         assert!(!is_at(&volume(true), "b:1") && !is_at(&volume(false), "c:1"));
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
 use hay_http_client::config::{self, Sources, Target};
@@ -11,7 +11,7 @@ use hay_http_client::{ApiError, Client};
 
 use crate::flags::WaitArgs;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until every configured server is ready. The credentials file may not exist yet.
 pub async fn wait(
@@ -20,10 +20,10 @@ pub async fn wait(
     random: SharedRandom,
     out: Output,
     clock: SharedClock,
-) -> Result<Exit, Stop> {
+) -> Result<Exit, CommandError> {
     let started = clock.monotonic();
     loop {
-        let stop = match look(&sources, &random).await {
+        let failure = match probe(&sources, &random).await {
             Ok(server) => {
                 let seconds = (clock.monotonic() - started).as_secs_f64();
                 if out.json() {
@@ -33,40 +33,46 @@ pub async fn wait(
                 }
                 return Ok(Exit::Ok);
             }
-            Err(Look::Never(stop)) => return Err(stop),
-            Err(Look::NotYet(stop)) => stop,
+            Err(ProbeError::Permanent(failure)) => return Err(failure),
+            Err(ProbeError::Transient(failure)) => failure,
         };
         if let Some(pid) = args.pid.filter(|pid| !is_running(*pid)) {
-            return Err(Stop { exit: Exit::Unreachable, ..stop }.about(&format!("process {pid} has ended")));
+            return Err(CommandError { exit: Exit::Unreachable, ..failure }
+                .about(&format!("process {pid} has exited")));
         }
         if clock.monotonic() - started >= args.timeout {
-            return Err(stop.about(&format!("not ready after {:.0?}", args.timeout)));
+            return Err(failure.about(&format!("not ready after {:.0?}", args.timeout)));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-enum Look {
-    NotYet(Stop),
-    Never(Stop),
+enum ProbeError {
+    Transient(CommandError),
+    Permanent(CommandError),
 }
 
-async fn look(sources: &Sources, random: &SharedRandom) -> Result<String, Look> {
+async fn probe(sources: &Sources, random: &SharedRandom) -> Result<String, ProbeError> {
     let target = match config::resolve(sources, Path::new(".")) {
         Ok(target) => target,
-        Err(error) if error.may_appear() => {
-            return Err(Look::NotYet(Stop { exit: Exit::Unreachable, ..error.into() }));
+        Err(error) if error.may_clear_after_startup() => {
+            return Err(ProbeError::Transient(CommandError { exit: Exit::Unreachable, ..error.into() }));
         }
-        Err(error) => return Err(Look::Never(error.into())),
+        Err(error) => return Err(ProbeError::Permanent(error.into())),
     };
     for server in &target.servers {
-        let one = Target { servers: vec![server.clone()], ..target.clone() };
-        let client = Client::new(one, random.clone()).map_err(|error| Look::Never(error.into()))?;
+        let single = Target { servers: vec![server.clone()], ..target.clone() };
+        let client =
+            Client::new(single, random.clone()).map_err(|error| ProbeError::Permanent(error.into()))?;
         match client.ready().await {
             Ok(()) => {}
             // Some other service is listening at this address.
-            Err(error @ ApiError::Refused { status: 404, .. }) => return Err(Look::Never(error.into())),
-            Err(error) => return Err(Look::NotYet(Stop { exit: Exit::Unreachable, ..error.into() })),
+            Err(error @ ApiError::Server { status: 404, .. }) => {
+                return Err(ProbeError::Permanent(error.into()));
+            }
+            Err(error) => {
+                return Err(ProbeError::Transient(CommandError { exit: Exit::Unreachable, ..error.into() }));
+            }
         }
     }
     Ok(target.servers.join(", "))
@@ -88,7 +94,7 @@ mod tests {
     use hay_common::random::SeededRandom;
 
     #[test]
-    fn a_process_that_is_gone_or_unburied_does_not_run() {
+    fn exited_or_zombie_process_is_not_running() {
         assert!(is_running(std::process::id()));
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = child.id();
@@ -100,17 +106,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_gives_up_when_the_process_is_gone() {
+    async fn wait_fails_when_the_process_exits() {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = child.id();
         child.wait().unwrap();
         let args = WaitArgs { timeout: Duration::from_secs(600), pid: Some(pid) };
         let dir = tempfile::tempdir().unwrap();
         let sources = Sources { credentials: Some(dir.path().join("none")), ..Sources::default() };
-        let stop = wait(args, sources, SeededRandom::shared(1), Output::new(false), SystemClock::shared())
+        let failure = wait(args, sources, SeededRandom::shared(1), Output::new(false), SystemClock::shared())
             .await
             .unwrap_err();
-        assert_eq!(stop.exit, Exit::Unreachable);
-        assert!(stop.message.contains("has ended"), "{}", stop.message);
+        assert_eq!(failure.exit, Exit::Unreachable);
+        assert!(failure.message.contains("has exited"), "{}", failure.message);
     }
 }

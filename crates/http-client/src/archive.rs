@@ -1,27 +1,27 @@
 //! Downloads directories as tar or zip archives.
 
 use bytes::Bytes;
+use hay_api::{ArchiveFormat, ArchiveRequest};
 use http::Method;
 use http::header::{CONNECTION, CONTENT_TYPE, TE};
 use http_body_util::BodyExt;
 use reqwest::Url;
-use serde_json::json;
 
 use super::archive_end::ArchiveEnd;
-use super::client::Client;
+use super::client::{Client, json_body};
 use super::error::ApiError;
 use super::fetch::STALL_MAX;
 use super::routes;
 use crate::remote::RemotePath;
 
 /// HTTP trailer with the number of files missing from the archive.
-const LEFT_OUT: &str = "x-haystore-left-out";
+const SKIPPED_TRAILER: &str = "x-haystore-left-out";
 
 /// An archive download in progress.
 pub struct Archive {
     client: Client,
     /// The request URL, for attributing errors to a server.
-    asked: Url,
+    url: Url,
     body: reqwest::Body,
     left_out: Option<u64>,
     received_bytes: u64,
@@ -29,21 +29,21 @@ pub struct Archive {
 }
 
 impl Client {
-    /// Starts downloading a directory tree in `format`, which is `tar` or `zip`.
-    pub async fn archive(&self, directory: &RemotePath, format: &str) -> Result<Archive, ApiError> {
-        let wanted = json!({ "path": directory.as_str(), "format": format }).to_string();
+    /// Starts downloading a directory tree as an archive.
+    pub async fn archive(&self, directory: &RemotePath, format: ArchiveFormat) -> Result<Archive, ApiError> {
+        let json = json_body(&ArchiveRequest { path: directory.as_str().to_owned(), format });
         let response = self
             .with_retries(|| {
                 let request = self.request(Method::POST, routes::ARCHIVE);
                 // The server sends trailers only if these headers are present (RFC 9110, section 6.5.1).
                 let request = request.header(TE, "trailers").header(CONNECTION, "TE");
-                self.send_soon(request.header(CONTENT_TYPE, "application/json").body(wanted.clone()))
+                self.send_streaming(request.header(CONTENT_TYPE, "application/json").body(json.clone()))
             })
             .await?;
-        let asked = response.url().clone();
+        let url = response.url().clone();
         let body = http::Response::<reqwest::Body>::from(response).into_body();
         let end = ArchiveEnd::new(format);
-        Ok(Archive { client: self.clone(), asked, body, left_out: None, received_bytes: 0, end })
+        Ok(Archive { client: self.clone(), url, body, left_out: None, received_bytes: 0, end })
     }
 }
 
@@ -55,9 +55,9 @@ impl Archive {
     pub async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
         loop {
             let next = tokio::time::timeout(STALL_MAX, self.body.frame()).await;
-            let stalled = |_| self.client.broken(&self.asked, "the stream stalled".into());
+            let stalled = |_| self.client.connection_error(&self.url, "the stream stalled".into());
             let Some(frame) = next.map_err(stalled)? else { return self.check_end().map(|()| None) };
-            match frame.map_err(|error| self.client.lost(&self.asked, &error))?.into_data() {
+            match frame.map_err(|error| self.client.transport_error(&self.url, &error))?.into_data() {
                 Ok(bytes) => {
                     self.received_bytes += bytes.len() as u64;
                     self.end.push(&bytes);
@@ -65,9 +65,9 @@ impl Archive {
                 }
                 Err(other) => {
                     let trailers = other.trailers_ref();
-                    let told =
-                        trailers.and_then(|trailers| trailers.get(LEFT_OUT)?.to_str().ok()?.parse().ok());
-                    self.left_out = told.or(self.left_out);
+                    let count = trailers
+                        .and_then(|trailers| trailers.get(SKIPPED_TRAILER)?.to_str().ok()?.parse().ok());
+                    self.left_out = count.or(self.left_out);
                 }
             }
         }
@@ -79,7 +79,7 @@ impl Archive {
         }
         let bytes = self.received_bytes;
         let cause = format!("the archive is incomplete, ending after {bytes} bytes; run the command again");
-        Err(self.client.broken(&self.asked, cause))
+        Err(self.client.connection_error(&self.url, cause))
     }
 
     /// Number of files missing from the archive, once the server's trailer has arrived.

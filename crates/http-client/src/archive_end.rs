@@ -3,6 +3,8 @@
 //! HTTP cannot: a proxy that uses HTTP/1.0 upstream takes the gateway's death for the end of the response.
 //! Matching the last bytes is not enough either, because a stored file may be zeros or an archive itself.
 
+use hay_api::ArchiveFormat;
+
 const TAR_BLOCK_BYTES: usize = 512;
 /// Size of a zip file's end record without a comment (APPNOTE 4.3.16).
 const ZIP_END_BYTES: usize = 22;
@@ -28,9 +30,11 @@ pub(super) struct Tar {
 }
 
 impl ArchiveEnd {
-    /// `format` is `tar` or `zip`.
-    pub(super) fn new(format: &str) -> Self {
-        if format == "zip" { Self::Zip(Vec::new()) } else { Self::Tar(Tar::default()) }
+    pub(super) fn new(format: ArchiveFormat) -> Self {
+        match format {
+            ArchiveFormat::Tar => Self::Tar(Tar::default()),
+            ArchiveFormat::Zip => Self::Zip(Vec::new()),
+        }
     }
 
     /// Takes the next bytes of the archive.
@@ -131,21 +135,21 @@ mod tests {
     #[test]
     fn no_prefix_of_an_archive_is_complete() {
         let archives = [
-            ("tar", vec![0; 2 * TAR_BLOCK_BYTES]),
-            ("tar", tar(&[0; 2_049])),
-            ("tar", tar(&tar(b"nested"))),
-            ("zip", zip(&zip(b"nested", false), false)),
-            ("zip", zip(&zip(b"nested", true), true)),
+            (ArchiveFormat::Tar, vec![0; 2 * TAR_BLOCK_BYTES]),
+            (ArchiveFormat::Tar, tar(&[0; 2_049])),
+            (ArchiveFormat::Tar, tar(&tar(b"nested"))),
+            (ArchiveFormat::Zip, zip(&zip(b"nested", false), false)),
+            (ArchiveFormat::Zip, zip(&zip(b"nested", true), true)),
         ];
         for (format, bytes) in archives {
             for piece_bytes in [1, 7, 512, 1_000, bytes.len()] {
                 let (mut end, mut size) = (ArchiveEnd::new(format), 0);
                 for piece in bytes.chunks(piece_bytes) {
-                    assert!(!end.is_reached(size), "{format}: {size} of {} bytes", bytes.len());
+                    assert!(!end.is_reached(size), "{format:?}: {size} of {} bytes", bytes.len());
                     end.push(piece);
                     size += piece.len() as u64;
                 }
-                assert!(end.is_reached(size), "{format} in pieces of {piece_bytes}");
+                assert!(end.is_reached(size), "{format:?} in pieces of {piece_bytes}");
             }
         }
     }

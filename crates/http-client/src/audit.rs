@@ -1,14 +1,12 @@
 //! Reads the audit log.
 
-use hay_common::audit::Stream;
-use hay_common::ids::TenantId;
+use hay_api as api;
 use http::Method;
-use serde::Deserialize;
-use serde_json::Value;
 
 use super::client::Client;
 use super::error::ApiError;
 use super::routes;
+use crate::remote::encode_query;
 
 /// Selects records of the audit log. A field that is `None` matches every record.
 #[derive(Debug, Clone, Default)]
@@ -25,32 +23,20 @@ pub struct AuditFilter {
     pub path: Option<String>,
 }
 
-/// Describes the records of one hash chain within a page.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct AuditChain {
-    /// The chain's tenant, or `None` for the cluster's own chains.
-    pub tenant: Option<TenantId>,
-    /// The category of records in the chain.
-    pub stream: Stream,
-    /// The last expired record, as `NUMBER:HASH`.
-    pub dropped: String,
-    /// The newest record, as `NUMBER:HASH`.
-    pub head: String,
-    /// Number of this chain's records in the page.
-    pub records: usize,
-    /// Whether the chain ends in this page.
-    pub end: bool,
-}
-
-/// One page of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct AuditPage {
-    /// The records, grouped by chain.
-    pub records: Vec<Value>,
-    /// The chains, in the same order as `records`.
-    pub chains: Vec<AuditChain>,
-    /// Cursor for the next page, if there is one.
-    pub next: Option<String>,
+impl AuditFilter {
+    fn query(&self, after: Option<&str>) -> String {
+        let (since, until) = (self.since.map(|ms| ms.to_string()), self.until.map(|ms| ms.to_string()));
+        let parameters = [
+            ("tenant", self.tenant.as_deref()),
+            ("principal", self.principal.as_deref()),
+            ("since_ms", since.as_deref()),
+            ("until_ms", until.as_deref()),
+            ("path", self.path.as_deref()),
+            ("after", after),
+        ];
+        let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        given.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect()
+    }
 }
 
 impl Client {
@@ -58,10 +44,10 @@ impl Client {
     /// records.
     pub async fn audit(
         &self,
-        wanted: &AuditFilter,
+        filter: &AuditFilter,
         proof: bool,
         after: Option<&str>,
-    ) -> Result<AuditPage, ApiError> {
-        self.json(Method::GET, &routes::audit(wanted, proof, after)).await
+    ) -> Result<api::AuditPage, ApiError> {
+        self.json(Method::GET, &format!("{}?proof={proof}{}", routes::AUDIT, filter.query(after))).await
     }
 }

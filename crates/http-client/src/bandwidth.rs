@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Sleep;
 
 /// Maximum burst after an idle period, as time at the configured rate.
-const SAVED_MAX: Duration = Duration::from_millis(100);
+const BURST_MAX: Duration = Duration::from_millis(100);
 /// Bodies are sent in pieces of this size, so that concurrent transfers interleave fairly.
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -35,9 +35,9 @@ impl Bandwidth {
     fn delay(&self, bytes: usize) -> Duration {
         let now = self.clock.monotonic();
         let mut free_at = self.free_at.lock();
-        let begins = now.saturating_sub(SAVED_MAX).max(*free_at);
-        *free_at = begins + Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
-        begins.saturating_sub(now)
+        let start = now.saturating_sub(BURST_MAX).max(*free_at);
+        *free_at = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
+        start.saturating_sub(now)
     }
 
     /// Accounts for `bytes` received, sleeping if necessary to stay within the limit.
@@ -50,21 +50,21 @@ impl Bandwidth {
 }
 
 /// A rate-limited request body.
-pub(super) struct Paced<B> {
+pub(super) struct ThrottledBody<B> {
     inner: B,
     bandwidth: Arc<Bandwidth>,
     /// Bytes read from `inner` but not yet sent.
-    held: Bytes,
+    buffered: Bytes,
     wait: Option<Pin<Box<Sleep>>>,
 }
 
-impl<B> Paced<B> {
+impl<B> ThrottledBody<B> {
     pub(super) fn new(inner: B, bandwidth: Arc<Bandwidth>) -> Self {
-        Self { inner, bandwidth, held: Bytes::new(), wait: None }
+        Self { inner, bandwidth, buffered: Bytes::new(), wait: None }
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Paced<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for ThrottledBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -72,16 +72,16 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Paced<B> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        while self.held.is_empty() {
+        while self.buffered.is_empty() {
             match ready!(Pin::new(&mut self.inner).poll_frame(cx)) {
                 Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => self.held = data,
+                    Ok(data) => self.buffered = data,
                     Err(other) => return Poll::Ready(Some(Ok(other))),
                 },
                 ended => return Poll::Ready(ended),
             }
         }
-        let bytes = self.held.len().min(PIECE_BYTES);
+        let bytes = self.buffered.len().min(PIECE_BYTES);
         if self.wait.is_none() {
             // Even a zero-length sleep takes a millisecond.
             let delay = Some(self.bandwidth.delay(bytes)).filter(|delay| !delay.is_zero());
@@ -91,16 +91,16 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Paced<B> {
             ready!(wait.as_mut().poll(cx));
         }
         self.wait = None;
-        Poll::Ready(Some(Ok(Frame::data(self.held.split_to(bytes)))))
+        Poll::Ready(Some(Ok(Frame::data(self.buffered.split_to(bytes)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.held.is_empty() && self.inner.is_end_stream()
+        self.buffered.is_empty() && self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.inner.size_hint().exact() {
-            Some(left) => SizeHint::with_exact(left + self.held.len() as u64),
+            Some(left) => SizeHint::with_exact(left + self.buffered.len() as u64),
             None => SizeHint::default(),
         }
     }
@@ -113,7 +113,7 @@ mod tests {
     use http_body_util::{BodyExt, Full};
 
     #[test]
-    fn all_together_are_as_fast_as_was_said() {
+    fn reservations_share_one_rate() {
         let clock = ManualClock::at(0);
         clock.advance(Duration::from_secs(1));
         let bandwidth = Bandwidth::new(1_000, clock.clone());
@@ -121,17 +121,17 @@ mod tests {
         assert_eq!(bandwidth.delay(500), Duration::from_millis(500));
         assert_eq!(bandwidth.delay(1), Duration::from_millis(1_000));
         clock.advance(Duration::from_secs(60));
-        // An idle minute earns only `SAVED_MAX` of burst.
+        // An idle minute earns only `BURST_MAX` of burst.
         assert_eq!(bandwidth.delay(1_000), Duration::ZERO);
         assert_eq!(bandwidth.delay(1), Duration::from_millis(900));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_takes_its_time_and_stays_the_same() {
+    async fn throttled_body_is_delayed_but_unchanged() {
         let clock = ManualClock::at(0);
         let bandwidth = Bandwidth::new(PIECE_BYTES as u64, clock);
         let bytes = Bytes::from(vec![7; 5 * PIECE_BYTES + 1]);
-        let body = Paced::new(Full::new(bytes.clone()), bandwidth);
+        let body = ThrottledBody::new(Full::new(bytes.clone()), bandwidth);
         assert_eq!(body.size_hint().exact(), Some(bytes.len() as u64));
         let before = tokio::time::Instant::now();
         assert_eq!(body.collect().await.unwrap().to_bytes(), bytes);

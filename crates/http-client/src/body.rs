@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
 /// Capacity of the channel between the local reader and the connection.
-pub const PIECES_WAITING: usize = 2;
+pub const UPLOAD_QUEUE_PIECES: usize = 2;
 
 /// A message from the local reader.
 #[derive(Debug)]
@@ -26,21 +26,21 @@ pub enum Piece {
 
 /// Tracks how the connection consumes a body, to detect a stalled server.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct StallDetector {
     /// Number of pieces consumed, including the end marker.
     steps: AtomicU64,
     /// The connection is waiting for the local reader, so any delay is not the server's fault.
-    wanting: AtomicBool,
+    awaiting_input: AtomicBool,
 }
 
-impl Pace {
+impl StallDetector {
     /// Resolves when the connection has consumed nothing for `limit` and is not waiting for the reader. This
     /// includes waiting for the response after the end. Detection can take up to twice `limit`.
     pub(super) async fn stalled(&self, limit: Duration) {
         loop {
             let before = self.steps.load(Ordering::Relaxed);
             tokio::time::sleep(limit).await;
-            if !self.wanting.load(Ordering::Relaxed) && self.steps.load(Ordering::Relaxed) == before {
+            if !self.awaiting_input.load(Ordering::Relaxed) && self.steps.load(Ordering::Relaxed) == before {
                 return;
             }
         }
@@ -49,33 +49,33 @@ impl Pace {
 
 /// A request body whose pieces arrive through a channel.
 pub struct PieceBody {
-    pace: Arc<Pace>,
+    stall_detector: Arc<StallDetector>,
     pieces: mpsc::Receiver<io::Result<Piece>>,
-    left: Option<u64>,
+    remaining: Option<u64>,
     ended: bool,
 }
 
 impl PieceBody {
     /// Number of bytes remaining, if the length is known.
-    pub fn left(&self) -> Option<u64> {
-        self.left
+    pub fn remaining(&self) -> Option<u64> {
+        self.remaining
     }
 
     /// Creates a body of exactly `length` bytes, or of unknown length if `None`.
     pub fn new(pieces: mpsc::Receiver<io::Result<Piece>>, length: Option<u64>) -> Self {
-        Self { pace: Arc::default(), pieces, left: length, ended: false }
+        Self { stall_detector: Arc::default(), pieces, remaining: length, ended: false }
     }
 
     /// Returns a handle for monitoring the body while it is sent.
-    pub(super) fn pace(&self) -> Arc<Pace> {
-        self.pace.clone()
+    pub(super) fn stall_detector(&self) -> Arc<StallDetector> {
+        self.stall_detector.clone()
     }
 
     fn take(&mut self, data: Bytes) -> io::Result<Frame<Bytes>> {
-        if let Some(left) = &mut self.left {
-            *left = left
+        if let Some(remaining) = &mut self.remaining {
+            *remaining = remaining
                 .checked_sub(data.len() as u64)
-                .ok_or_else(|| io::Error::other("more bytes than announced"))?;
+                .ok_or_else(|| io::Error::other("the input is longer than its declared length"))?;
         }
         Ok(Frame::data(data))
     }
@@ -90,18 +90,22 @@ impl Body for PieceBody {
             return Poll::Ready(None);
         }
         let next = self.pieces.poll_recv(cx);
-        self.pace.wanting.store(next.is_pending(), Ordering::Relaxed);
+        self.stall_detector.awaiting_input.store(next.is_pending(), Ordering::Relaxed);
         let next = ready!(next);
-        self.pace.steps.fetch_add(1, Ordering::Relaxed);
+        self.stall_detector.steps.fetch_add(1, Ordering::Relaxed);
         match next {
             Some(Ok(Piece::Data(data))) => Poll::Ready(Some(self.take(data))),
-            Some(Ok(Piece::End)) if self.left.unwrap_or(0) == 0 => {
+            Some(Ok(Piece::End)) if self.remaining.unwrap_or(0) == 0 => {
                 self.ended = true;
                 Poll::Ready(None)
             }
-            Some(Ok(Piece::End)) => Poll::Ready(Some(Err(io::Error::other("fewer bytes than announced")))),
+            Some(Ok(Piece::End)) => {
+                Poll::Ready(Some(Err(io::Error::other("the input is shorter than its declared length"))))
+            }
             Some(Err(error)) => Poll::Ready(Some(Err(error))),
-            None => Poll::Ready(Some(Err(io::Error::other("the reader stopped")))),
+            None => {
+                Poll::Ready(Some(Err(io::Error::other("the reader stopped before the end of the input"))))
+            }
         }
     }
 
@@ -110,7 +114,7 @@ impl Body for PieceBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
+        self.remaining.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
@@ -133,23 +137,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_reader_is_no_stalled_server() {
+    async fn slow_reader_is_not_a_stall() {
         let limit = Duration::from_millis(10);
         let (tx, rx) = mpsc::channel(8);
         let mut body = PieceBody::new(rx, None);
-        let pace = body.pace();
+        let stall_detector = body.stall_detector();
         // Waiting for the reader never counts as a stall.
         assert!(futures::poll!(body.frame()).is_pending());
-        assert!(tokio::time::timeout(limit * 20, pace.stalled(limit)).await.is_err());
+        assert!(tokio::time::timeout(limit * 20, stall_detector.stalled(limit)).await.is_err());
         // Data is available, but the connection stops consuming it.
         tx.send(data("ab")).await.unwrap();
         tx.send(data("cd")).await.unwrap();
         body.frame().await.unwrap().unwrap();
-        pace.stalled(limit).await;
+        stall_detector.stalled(limit).await;
     }
 
     #[tokio::test]
-    async fn a_body_is_whole_only_with_its_end() {
+    async fn body_requires_end_marker_and_exact_length() {
         assert_eq!(collect(vec![data("ab"), data("c"), Ok(Piece::End)], Some(3)).await.unwrap(), "abc");
         assert_eq!(collect(vec![data("ab"), Ok(Piece::End)], None).await.unwrap(), "ab");
         assert!(collect(vec![data("ab")], None).await.is_err(), "a reader that died");

@@ -1,106 +1,181 @@
 //! Cluster administration: status, volumes and membership.
 
+use hay_api as api;
+use hay_common::ids::VolumeId;
 use hay_common::limits::LIST_PAGE_DEFAULT;
+use hay_common::model::SizeClass;
 use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
 use super::routes;
 
+/// The Raft group that a member belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberKind {
+    /// The masters' group.
+    Master,
+    /// The filers' group.
+    Filer,
+}
+
+impl MemberKind {
+    /// The name in the HTTP API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Master => "master",
+            Self::Filer => "filer",
+        }
+    }
+}
+
+/// A background job that volume servers run on a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Maintenance {
+    /// Scrub: read the whole volume and verify its checksums.
+    Verify,
+    /// Rewrite the volume without its deleted needles.
+    Compact,
+}
+
+impl Maintenance {
+    /// The name in the HTTP API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Verify => "verify",
+            Self::Compact => "compact",
+        }
+    }
+}
+
+/// The options of a volume repair.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RepairOptions<'a> {
+    /// Only returns the plan.
+    pub dry_run: bool,
+    /// Cancels the repair in progress instead of starting one.
+    pub cancel: bool,
+    /// ID or address of a permanently lost volume server. Its replica is abandoned, even if it may have held
+    /// unique data.
+    pub lost_server: Option<&'a str>,
+}
+
 impl Client {
     /// Returns the cluster's status.
-    pub async fn cluster(&self) -> Result<serde_json::Value, ApiError> {
+    pub async fn cluster_status(&self) -> Result<api::ClusterStatus, ApiError> {
         self.json(Method::GET, routes::CLUSTER).await
     }
 
-    /// Returns the page of volumes after id `after`. With `lacking`, only sealed volumes that need repair.
-    pub async fn volumes(&self, after: u64, lacking: bool) -> Result<serde_json::Value, ApiError> {
-        let only = if lacking { "&lacking=true" } else { "" };
-        let route = format!("{}?after={after}&limit={}{only}", routes::VOLUMES, LIST_PAGE_DEFAULT);
+    /// Returns the page of volumes after the ID `after`. With `needing_repair`, only the sealed volumes that
+    /// are under-replicated or have divergent replicas.
+    pub async fn volumes(&self, after: VolumeId, needing_repair: bool) -> Result<api::VolumePage, ApiError> {
+        let filter = if needing_repair { "&lacking=true" } else { "" };
+        let route = format!("{}?after={after}&limit={LIST_PAGE_DEFAULT}{filter}", routes::VOLUMES);
         self.json(Method::GET, &route).await
     }
 
     /// Returns one volume.
-    pub async fn volume(&self, id: u32) -> Result<serde_json::Value, ApiError> {
+    pub async fn volume(&self, id: VolumeId) -> Result<api::Volume, ApiError> {
         self.json(Method::GET, &format!("{}/{id}", routes::VOLUMES)).await
     }
 
-    /// Starts or cancels (`give_up`) the repair of a volume, or reports what would be done (`dry_run`).
-    /// `lost` names a permanently lost volume server.
-    pub async fn volume_repair(
+    /// Starts or cancels the repair of a volume.
+    pub async fn repair_volume(
         &self,
-        id: u32,
-        (dry_run, give_up): (bool, bool),
-        lost: Option<&str>,
-    ) -> Result<serde_json::Value, ApiError> {
-        self.json(Method::POST, &routes::repair(u64::from(id), dry_run, give_up, lost)).await
+        id: VolumeId,
+        options: RepairOptions<'_>,
+    ) -> Result<api::RepairPlan, ApiError> {
+        self.with_retries(|| self.repair_volume_once(id, options)).await
     }
 
-    /// Starts the repair of a volume without retrying, for callers that work through many volumes.
-    pub async fn volume_repair_once(
+    /// Like [`Client::repair_volume`] without retries, for callers that work through many volumes.
+    pub async fn repair_volume_once(
         &self,
-        id: u64,
-        dry_run: bool,
-        lost: Option<&str>,
-    ) -> Result<serde_json::Value, ApiError> {
-        self.json_once(Method::POST, &routes::repair(id, dry_run, false, lost)).await
+        id: VolumeId,
+        options: RepairOptions<'_>,
+    ) -> Result<api::RepairPlan, ApiError> {
+        let RepairOptions { dry_run, cancel, lost_server } = options;
+        self.json_once(Method::POST, &routes::repair(id, dry_run, cancel, lost_server)).await
     }
 
-    /// Creates volumes of a class, `small` or `large`. Does not retry, because that could create twice as
-    /// many.
-    pub async fn create_volumes(&self, class: &str, count: u32) -> Result<serde_json::Value, ApiError> {
+    /// Creates volumes. Does not retry, because that could create twice as many.
+    pub async fn create_volumes(
+        &self,
+        class: SizeClass,
+        count: u32,
+    ) -> Result<api::CreatedVolumes, ApiError> {
+        let class = match class {
+            SizeClass::Small => "small",
+            SizeClass::Large => "large",
+        };
         self.json_once(Method::POST, &routes::create_volumes(class, count)).await
     }
 
     /// Seals a volume, or with `dry_run` checks that it can be sealed.
-    pub async fn seal_volume(&self, id: u32, dry_run: bool) -> Result<serde_json::Value, ApiError> {
+    pub async fn seal_volume(&self, id: VolumeId, dry_run: bool) -> Result<api::Volume, ApiError> {
         self.json(Method::POST, &routes::seal(id, dry_run)).await
     }
 
-    /// Starts the background job `chore` (`verify` or `compact`) on a volume's replicas. Without `begin`,
-    /// only returns its status.
-    pub async fn volume_chore(
+    /// Starts a scrub or compaction on every replica of a volume, without waiting for it.
+    pub async fn start_maintenance(
         &self,
-        id: u64,
-        chore: &str,
-        begin: bool,
-    ) -> Result<serde_json::Value, ApiError> {
-        self.json(if begin { Method::POST } else { Method::GET }, &routes::chore(id, chore)).await
+        id: VolumeId,
+        job: Maintenance,
+    ) -> Result<api::VolumeMaintenance, ApiError> {
+        self.json(Method::POST, &routes::maintenance(id, job.name())).await
+    }
+
+    /// Returns the progress of the current or last scrub or compaction on every replica of a volume.
+    pub async fn maintenance_status(
+        &self,
+        id: VolumeId,
+        job: Maintenance,
+    ) -> Result<api::VolumeMaintenance, ApiError> {
+        self.json(Method::GET, &routes::maintenance(id, job.name())).await
     }
 
     /// Compares one page of a volume's needles with the metadata. With `remove`, deletes the orphans.
-    pub async fn volume_records(
+    pub async fn check_volume(
         &self,
-        id: u64,
+        id: VolumeId,
         from: Option<&str>,
         remove: bool,
-    ) -> Result<serde_json::Value, ApiError> {
+    ) -> Result<api::VolumeCheck, ApiError> {
         self.json(if remove { Method::POST } else { Method::GET }, &routes::records(id, from)).await
     }
 
     /// Checks that one page of referenced contents is readable.
-    pub async fn contents(&self, after: Option<&str>) -> Result<serde_json::Value, ApiError> {
+    pub async fn check_contents(&self, after: Option<&str>) -> Result<api::ContentsCheck, ApiError> {
         self.json(Method::GET, &routes::contents(after)).await
     }
 
     /// Unregisters a volume server, or with `dry_run` only identifies it.
-    pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<serde_json::Value, ApiError> {
+    pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<api::ForgottenServer, ApiError> {
         self.json(Method::POST, &routes::forget_server(name, dry_run)).await
     }
 
     /// Adds volumes that exist on volume servers to the masters' map, or with `dry_run` only lists them.
-    pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<serde_json::Value, ApiError> {
+    pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<api::AdoptionResult, ApiError> {
         self.json(Method::POST, &routes::adopt_volumes(dry_run, merge)).await
     }
 
-    /// Adds or removes a member, or with `dry_run` reports the effect. `kind` is `master` or `filer`.
-    pub async fn members_change(
+    /// Promotes a non-voting master or filer, given by ID or address, to a voter.
+    pub async fn add_voter(
         &self,
-        kind: &str,
-        change: &str,
+        kind: MemberKind,
         name: &str,
         dry_run: bool,
-    ) -> Result<serde_json::Value, ApiError> {
-        self.json(Method::POST, &routes::members(kind, change, name, dry_run)).await
+    ) -> Result<api::MembershipChange, ApiError> {
+        self.json(Method::POST, &routes::members(kind.name(), "add", name, dry_run)).await
+    }
+
+    /// Permanently removes a master or filer, given by ID or address, from its Raft group.
+    pub async fn remove_raft_member(
+        &self,
+        kind: MemberKind,
+        name: &str,
+        dry_run: bool,
+    ) -> Result<api::MembershipChange, ApiError> {
+        self.json(Method::POST, &routes::members(kind.name(), "remove", name, dry_run)).await
     }
 }

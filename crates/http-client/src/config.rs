@@ -43,14 +43,14 @@ impl fmt::Debug for Token {
 pub enum ConfigError {
     /// No flag, environment variable or credentials file was found.
     #[error(
-        "no server and token: set HAY_SERVER and HAY_TOKEN, or name the file that `hay server --dir DIR` wrote, \
+        "no server and token configured: set HAY_SERVER and HAY_TOKEN, or pass the file that `hay server --dir DIR` wrote, \
          as in --credentials DIR/credentials.toml (looked for ./{DEFAULT_CREDENTIALS})"
     )]
-    Nothing,
+    NotConfigured,
     /// The requested server is not the one in the default credentials file.
     #[error(
-        "no token for {server}: set HAY_TOKEN, or name its credentials file with --credentials \
-         (the token of ./{DEFAULT_CREDENTIALS} is for {file_server} and goes nowhere else)"
+        "no token for {server}: set HAY_TOKEN, or pass its credentials file with --credentials \
+         (the token of ./{DEFAULT_CREDENTIALS} is for {file_server} only)"
     )]
     OtherServer {
         /// The requested server.
@@ -59,14 +59,14 @@ pub enum ConfigError {
         file_server: String,
     },
     /// A server was given without a token.
-    #[error("no token for {0}: set HAY_TOKEN, or name its credentials file with --credentials")]
+    #[error("no token for {0}: set HAY_TOKEN, or pass its credentials file with --credentials")]
     NoToken(String),
     /// The specified credentials file does not exist.
     #[error("the credentials file {} does not exist; `hay server --dir DIR` writes DIR/credentials.toml", .0.display())]
     Missing(PathBuf),
     /// The credentials file is accessible to other users.
     #[error(
-        "the credentials file {} can be read by others (mode {mode:04o}): run `chmod 600 {}`", .path.display(), .path.display()
+        "the credentials file {} is accessible to other users (mode {mode:04o}): run `chmod 600 {}`", .path.display(), .path.display()
     )]
     Exposed {
         /// The credentials file.
@@ -75,7 +75,7 @@ pub enum ConfigError {
         mode: u32,
     },
     /// The credentials file cannot be read.
-    #[error("the credentials file {} can't be read: {source}", .path.display())]
+    #[error("cannot read the credentials file {}: {source}", .path.display())]
     Unreadable {
         /// The credentials file.
         path: PathBuf,
@@ -86,17 +86,17 @@ pub enum ConfigError {
     #[error("the credentials file {} needs two lines, server = \"http://…\" and token = \"…\"", .0.display())]
     Malformed(PathBuf),
     /// The server address is not a valid HTTP or HTTPS base URL.
-    #[error("{0:?} is not a server's address: write http://HOST:PORT or https://HOST:PORT")]
+    #[error("{0:?} is not a valid server address: use http://HOST:PORT or https://HOST:PORT")]
     BadServer(String),
     /// The token is empty or contains invalid characters.
-    #[error("the token holds characters that no token has")]
+    #[error("the token is empty or contains invalid characters")]
     BadToken,
 }
 
 impl ConfigError {
     /// Whether the error may clear once a server completes its first start.
-    pub fn may_appear(&self) -> bool {
-        matches!(self, Self::Nothing | Self::Missing(_) | Self::Malformed(_))
+    pub fn may_clear_after_startup(&self) -> bool {
+        matches!(self, Self::NotConfigured | Self::Missing(_) | Self::Malformed(_))
     }
 }
 
@@ -133,21 +133,21 @@ pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigErro
     if let (Some(server), Some(token)) = (&sources.server, &sources.token) {
         return target(server, token.clone(), None);
     }
-    let (path, named) = match &sources.credentials {
+    let (path, explicit) = match &sources.credentials {
         Some(path) => (path.clone(), true),
         None => (directory.join(DEFAULT_CREDENTIALS), false),
     };
     let file = match read_credentials(&path) {
         Ok(file) => file,
-        Err(ConfigError::Missing(_)) if !named => {
-            return Err(sources.server.clone().map_or(ConfigError::Nothing, ConfigError::NoToken));
+        Err(ConfigError::Missing(_)) if !explicit => {
+            return Err(sources.server.clone().map_or(ConfigError::NotConfigured, ConfigError::NoToken));
         }
         Err(error) => return Err(error),
     };
     let server = sources.server.as_ref().unwrap_or(&file.server);
     match &sources.token {
         Some(token) => target(server, token.clone(), Some(path)),
-        None if named || are_all_in(server, &file.server) => {
+        None if explicit || are_all_in(server, &file.server) => {
             target(server, Token::new(&file.token), Some(path))
         }
         None => Err(ConfigError::OtherServer { server: server.clone(), file_server: file.server }),
@@ -159,11 +159,11 @@ fn addresses(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(|address| address.trim().trim_end_matches('/'))
 }
 
-fn are_all_in(asked: &str, named: &str) -> bool {
-    addresses(asked).all(|a| addresses(named).any(|b| a.eq_ignore_ascii_case(b)))
+fn are_all_in(requested: &str, explicit: &str) -> bool {
+    addresses(requested).all(|a| addresses(explicit).any(|b| a.eq_ignore_ascii_case(b)))
 }
 
-fn checked(address: &str) -> Result<String, ConfigError> {
+fn parse_address(address: &str) -> Result<String, ConfigError> {
     let bad = || ConfigError::BadServer(address.to_owned());
     let url = reqwest::Url::parse(address).map_err(|_| bad())?;
     if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() || url.path() != "/" {
@@ -173,7 +173,7 @@ fn checked(address: &str) -> Result<String, ConfigError> {
 }
 
 fn target(servers: &str, token: Token, credentials: Option<PathBuf>) -> Result<Target, ConfigError> {
-    let servers = addresses(servers).map(checked).collect::<Result<_, _>>()?;
+    let servers = addresses(servers).map(parse_address).collect::<Result<_, _>>()?;
     if token.reveal().is_empty() || !token.reveal().bytes().all(|b| b.is_ascii_graphic()) {
         return Err(ConfigError::BadToken);
     }
@@ -197,18 +197,18 @@ fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {
 }
 
 /// Whether a server has a loopback address.
-pub fn is_here(server: &str) -> bool {
+pub fn is_local(server: &str) -> bool {
     reqwest::Url::parse(server).is_ok_and(|url| url.host_str().is_some_and(is_loopback))
 }
 
 /// Whether a server uses unencrypted HTTP.
-pub fn is_plain(server: &str) -> bool {
+pub fn is_plain_http(server: &str) -> bool {
     reqwest::Url::parse(server).is_ok_and(|url| url.scheme() == "http")
 }
 
 /// Whether a token sent to this server would cross a network unencrypted.
 pub fn is_exposed(server: &str) -> bool {
-    is_plain(server) && !is_here(server)
+    is_plain_http(server) && !is_local(server)
 }
 
 #[cfg(test)]
@@ -227,7 +227,7 @@ mod tests {
     const GOOD: &str = "server = \"http://127.0.0.1:8080\"\ntoken = \"hay_secret\"\n";
 
     #[test]
-    fn flags_win_and_read_no_file() {
+    fn flags_take_precedence_over_the_file() {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), DEFAULT_CREDENTIALS, "damaged", 0o600);
         let sources = Sources {
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_the_current_directory_is_found() {
+    fn default_credentials_file_is_found() {
         let dir = tempfile::tempdir().unwrap();
         let path = write(dir.path(), DEFAULT_CREDENTIALS, GOOD, 0o600);
         let target = resolve(&Sources::default(), dir.path()).unwrap();
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_others_can_read_is_refused() {
+    fn file_readable_by_others_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         for mode in [0o644, 0o640, 0o606, 0o660] {
             let path = write(dir.path(), "c.toml", GOOD, mode);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_found_token_goes_to_no_other_server() {
+    fn default_token_is_not_sent_to_other_servers() {
         let dir = tempfile::tempdir().unwrap();
         let path = write(dir.path(), DEFAULT_CREDENTIALS, GOOD, 0o600);
         let other = Sources { server: Some("http://elsewhere:8080".into()), ..Sources::default() };
@@ -277,16 +277,16 @@ mod tests {
         assert!(
             are_all_in("http://b:1/", &file.server) && !are_all_in("http://b:1,http://c:1", &file.server)
         );
-        let named = Sources { credentials: Some(path), ..other };
-        assert_eq!(resolve(&named, dir.path()).unwrap().servers, ["http://elsewhere:8080"]);
+        let explicit = Sources { credentials: Some(path), ..other };
+        assert_eq!(resolve(&explicit, dir.path()).unwrap().servers, ["http://elsewhere:8080"]);
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_said_without_the_secret() {
+    fn errors_do_not_reveal_the_token() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(matches!(resolve(&Sources::default(), dir.path()), Err(ConfigError::Nothing)));
-        let named = Sources { credentials: Some(dir.path().join("no")), ..Sources::default() };
-        assert!(matches!(resolve(&named, dir.path()), Err(ConfigError::Missing(_))));
+        assert!(matches!(resolve(&Sources::default(), dir.path()), Err(ConfigError::NotConfigured)));
+        let explicit = Sources { credentials: Some(dir.path().join("no")), ..Sources::default() };
+        assert!(matches!(resolve(&explicit, dir.path()), Err(ConfigError::Missing(_))));
         let path = write(dir.path(), "m.toml", "token = \"hay_secret", 0o600);
         let malformed = Sources { credentials: Some(path), ..Sources::default() };
         let error = resolve(&malformed, dir.path()).unwrap_err();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_never_shows_itself() {
+    fn token_debug_output_is_redacted() {
         assert_eq!(format!("{:?}", Token::new("hay_secret")), "Token(…)");
     }
 

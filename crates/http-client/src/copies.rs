@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use hay_api as api;
 use hay_common::ids::ContentHash;
 use http::Method;
 use http::header::CONTENT_LENGTH;
 use sha2::{Digest, Sha256};
 
-use super::client::{Client, PutBody, Stored};
+use super::client::{Client, json_body};
 use super::error::ApiError;
+use super::files::{PutBody, Stored};
 use super::routes;
 use crate::remote::RemotePath;
 
@@ -20,11 +22,11 @@ impl Client {
     /// Copies a file on the server, replacing any file at `to`. The file's size, `bytes`, sets the timeout.
     pub async fn copy(&self, from: &RemotePath, to: &RemotePath, bytes: u64) -> Result<Stored, ApiError> {
         let (key, source) = (self.idempotency_key(), format!("/{}", from.encoded()));
-        let (route, reading) = (routes::file(to), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
+        let (route, read_time) = (routes::file(to), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
         self.with_retries(|| async {
             let request = self.request(Method::PUT, &route).header("idempotency-key", &key);
             let request = request.header(SOURCE, &source).header(CONTENT_LENGTH, "0");
-            Ok(Stored::of(self.send_and_wait(request, reading).await?.headers()))
+            Ok(Stored::from_headers(self.send_slow(request, read_time).await?.headers()))
         })
         .await
     }
@@ -36,7 +38,7 @@ impl Client {
     pub async fn append_once(&self, path: &RemotePath, key: &str, body: PutBody) -> Result<Stored, ApiError> {
         let route = format!("{}?append=true", routes::file(path));
         let mut request = self.request(Method::PATCH, &route).header("idempotency-key", key);
-        if let PutBody::Whole(bytes) = &body {
+        if let PutBody::Buffered(bytes) = &body {
             let digest = ContentHash(Sha256::digest(bytes).into());
             request = request.header("x-haystore-sha256", digest.to_string());
         }
@@ -50,10 +52,16 @@ impl Client {
         to: &RemotePath,
         parts: &[RemotePath],
         bytes: u64,
-    ) -> Result<serde_json::Value, ApiError> {
-        let parts: Vec<_> = parts.iter().map(|part| serde_json::json!({ "path": part.as_str() })).collect();
-        let wanted = serde_json::json!({ "path": to.as_str(), "parts": parts });
-        let reading = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
-        self.change_and_wait(Method::POST, routes::CONCAT, Some(&wanted), reading).await
+    ) -> Result<api::Entry, ApiError> {
+        let part =
+            |part: &RemotePath| api::ConcatPart { path: part.as_str().to_owned(), ..Default::default() };
+        let request = api::ConcatRequest {
+            path: to.as_str().to_owned(),
+            parts: parts.iter().map(part).collect(),
+            content_type: None,
+            metadata: Default::default(),
+        };
+        let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
+        self.send_mutation(Method::POST, routes::CONCAT, json_body(&request), read_time).await
     }
 }

@@ -1,13 +1,13 @@
 //! The error type of API requests.
 
+use hay_api::{ErrorBody, Readiness};
 use hay_common::error::{ErrorCode, Remedy};
-use serde::Deserialize;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
     /// The connection failed or broke before the response was complete. The request may have taken effect.
-    #[error("{server} can't be reached: {cause}")]
+    #[error("cannot reach {server}: {cause}")]
     Connection {
         /// The server's address.
         server: String,
@@ -18,7 +18,7 @@ pub enum ApiError {
     },
     /// The server returned an error.
     #[error("{message}")]
-    Refused {
+    Server {
         /// The HTTP status.
         status: u16,
         /// The error code, if the body has one that this build knows.
@@ -27,22 +27,22 @@ pub enum ApiError {
         message: String,
     },
     /// The response does not conform to the API.
-    #[error("unexpected answer to {what}: {cause}")]
-    Answer {
-        /// The request.
-        what: String,
+    #[error("unexpected response to {request}: {cause}")]
+    InvalidResponse {
+        /// The route that was requested.
+        request: String,
         /// The problem with the response.
         cause: String,
     },
     /// The file was replaced while it was being read.
-    #[error("{what} was changed on the server while it was being read")]
+    #[error("{path} was changed on the server while it was being read")]
     Changed {
         /// The file's path.
-        what: String,
+        path: String,
     },
     /// An append may or may not have taken effect, and retrying could apply it twice.
-    #[error("whether it was appended is not known: look at the file ({cause})")]
-    Unsure {
+    #[error("the append may or may not have taken effect ({cause}); check the file before retrying")]
+    OutcomeUnknown {
         /// Why no response arrived.
         cause: String,
     },
@@ -51,23 +51,7 @@ pub enum ApiError {
     Cancelled,
 }
 
-#[derive(Deserialize)]
-struct ErrorBody {
-    error: ErrorFields,
-}
-
-#[derive(Deserialize)]
-struct ErrorFields {
-    code: String,
-    message: String,
-}
-
-/// The response of `/readyz`: each role that is not ready, with the reason.
-#[derive(Deserialize)]
-struct Readiness {
-    not_ready: Vec<(String, String)>,
-}
-
+/// Formats a response of `/readyz`.
 fn not_ready(body: &[u8]) -> Option<String> {
     let readiness: Readiness = serde_json::from_slice(body).ok()?;
     let reasons: Vec<String> =
@@ -76,11 +60,11 @@ fn not_ready(body: &[u8]) -> Option<String> {
 }
 
 impl ApiError {
-    /// Builds an error from an HTTP status and a body of at most [`super::client::ERROR_BYTES_MAX`] bytes.
+    /// Builds an error from an HTTP status and a body.
     pub fn from_body(status: u16, body: &[u8]) -> Self {
         match serde_json::from_slice::<ErrorBody>(body) {
             Ok(ErrorBody { error }) => {
-                Self::Refused { status, code: ErrorCode::parse(&error.code), message: error.message }
+                Self::Server { status, code: ErrorCode::parse(&error.code), message: error.message }
             }
             // HEAD responses have no body, and proxies use their own formats.
             Err(_) => {
@@ -95,11 +79,11 @@ impl ApiError {
                     _ => None,
                 };
                 let message = not_ready(body).unwrap_or_else(|| match status {
-                    401 => "the server does not know this token".to_owned(),
-                    404 => "nothing is there".to_owned(),
-                    _ => format!("the server answered {status}"),
+                    401 => "the token is invalid".to_owned(),
+                    404 => "not found".to_owned(),
+                    _ => format!("the server returned HTTP status {status}"),
                 });
-                Self::Refused { status, code, message }
+                Self::Server { status, code, message }
             }
         }
     }
@@ -107,27 +91,30 @@ impl ApiError {
     /// The server's error code, if any.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused { code, .. } => *code,
+            Self::Server { code, .. } => *code,
             _ => None,
         }
     }
 
     /// Whether the request may have taken effect despite the error. A proxy returns 502 or 504 if the server
     /// died while processing it.
-    pub fn may_have_acted(&self) -> bool {
-        matches!(self, Self::Connection { reached: true, .. } | Self::Refused { status: 502 | 504, .. })
+    pub fn may_have_taken_effect(&self) -> bool {
+        matches!(self, Self::Connection { reached: true, .. } | Self::Server { status: 502 | 504, .. })
     }
 
     /// Whether a retry may succeed. A full disk does not count as transient.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Connection { .. } => true,
-            Self::Refused { code: Some(ErrorCode::StorageFull), .. } => false,
-            Self::Refused { code: Some(code), .. } => {
+            Self::Server { code: Some(ErrorCode::StorageFull), .. } => false,
+            Self::Server { code: Some(code), .. } => {
                 matches!(code.remedy(), Remedy::RetryLater | Remedy::Refresh)
             }
-            Self::Refused { status, code: None, .. } => matches!(status, 502..=504),
-            Self::Answer { .. } | Self::Changed { .. } | Self::Unsure { .. } | Self::Cancelled => false,
+            Self::Server { status, code: None, .. } => matches!(status, 502..=504),
+            Self::InvalidResponse { .. }
+            | Self::Changed { .. }
+            | Self::OutcomeUnknown { .. }
+            | Self::Cancelled => false,
         }
     }
 }
@@ -137,16 +124,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_with_code_and_message_is_taken_over() {
-        let error =
-            ApiError::from_body(404, br#"{"error":{"code":"not_found","message":"/a: nothing is there"}}"#);
+    fn error_body_gives_code_and_message() {
+        let error = ApiError::from_body(404, br#"{"error":{"code":"not_found","message":"/a: not found"}}"#);
         assert_eq!(error.code(), Some(ErrorCode::NotFound));
-        assert_eq!(error.to_string(), "/a: nothing is there");
+        assert_eq!(error.to_string(), "/a: not found");
         assert!(!error.is_transient());
     }
 
     #[test]
-    fn what_may_pass_later_is_told_from_what_will_not() {
+    fn transient_and_permanent_errors_are_distinguished() {
         let refused = |code: &str| {
             let body = format!(r#"{{"error":{{"code":"{code}","message":"m"}}}}"#);
             ApiError::from_body(503, body.as_bytes())
@@ -161,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_not_ready_says_why() {
+    fn readiness_response_gives_the_reason() {
         let error = ApiError::from_body(503, br#"{"ready":false,"not_ready":[["filer","no leader"]]}"#);
         assert_eq!(error.to_string(), "the server is not ready (filer: no leader)");
         assert!(error.is_transient());

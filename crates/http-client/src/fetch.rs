@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_api::{FileChunk, FileChunkPage};
 use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, IF_MATCH, RANGE};
@@ -12,14 +13,14 @@ use http::{Method, StatusCode};
 use reqwest::Response;
 use tokio::sync::mpsc;
 
-use super::answer::{FileChunk, FileChunks};
-use super::client::{Client, etag_of};
+use super::client::Client;
 use super::error::ApiError;
+use super::files::etag_of;
 use super::routes;
 use crate::remote::RemotePath;
 
 /// Capacity of the channel between the connection and the consumer. A piece is the result of one socket read.
-pub const PIECES_IN_FLIGHT: usize = 16;
+pub const DOWNLOAD_QUEUE_PIECES: usize = 16;
 /// A stream that delivers nothing for this long is considered broken.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(60);
 /// Response header with the number of chunks, present if there are several.
@@ -34,11 +35,11 @@ pub struct Fetched {
     pub size: u64,
 }
 
-/// A message from a download. `Cut`, if sent, precedes all `Bytes`.
+/// A message from a download. `ChunkSizes`, if sent, precedes all `Bytes`.
 #[derive(Debug)]
-pub enum Coming {
+pub enum DownloadEvent {
     /// The chunk sizes of a multi-chunk file, needed to compute its content hash.
-    Cut(Vec<u32>),
+    ChunkSizes(Vec<u32>),
     /// The next bytes of the file.
     Bytes(Bytes),
 }
@@ -48,17 +49,17 @@ struct Progress {
     /// End offset of the requested data, once known.
     end: Option<u64>,
     /// File offset of the next byte.
-    at: u64,
+    offset: u64,
     /// Whether a range was requested rather than the whole file.
-    is_part: bool,
+    is_range_request: bool,
 }
 
 impl Progress {
     /// The `Range` header for the remaining bytes, or `None` for the whole file.
     fn range(&self) -> Option<String> {
-        match (self.is_part, self.end) {
-            (true, Some(end)) => Some(format!("bytes={}-{}", self.at, end.saturating_sub(1))),
-            _ => (self.at > 0).then(|| format!("bytes={}-", self.at)),
+        match (self.is_range_request, self.end) {
+            (true, Some(end)) => Some(format!("bytes={}-{}", self.offset, end.saturating_sub(1))),
+            _ => (self.offset > 0).then(|| format!("bytes={}-", self.offset)),
         }
     }
 }
@@ -69,8 +70,13 @@ impl Client {
     /// # Errors
     /// Returns `Changed` if the file was replaced between attempts, and `Cancelled` if the receiver was
     /// dropped.
-    pub async fn fetch(&self, path: &RemotePath, pieces: &mpsc::Sender<Coming>) -> Result<Fetched, ApiError> {
-        self.fetch_all(path, pieces, Progress { etag: None, end: None, at: 0, is_part: false }).await
+    pub async fn fetch(
+        &self,
+        path: &RemotePath,
+        pieces: &mpsc::Sender<DownloadEvent>,
+    ) -> Result<Fetched, ApiError> {
+        self.fetch_all(path, pieces, Progress { etag: None, end: None, offset: 0, is_range_request: false })
+            .await
     }
 
     /// Downloads a non-empty range of a file whose content hash is `etag`.
@@ -81,13 +87,14 @@ impl Client {
         &self,
         path: &RemotePath,
         (etag, part): (ContentHash, Range<u64>),
-        pieces: &mpsc::Sender<Coming>,
+        pieces: &mpsc::Sender<DownloadEvent>,
     ) -> Result<(), ApiError> {
-        let wanted = Progress { etag: Some(etag), end: Some(part.end), at: part.start, is_part: true };
-        self.fetch_all(path, pieces, wanted).await.map(drop)
+        let progress =
+            Progress { etag: Some(etag), end: Some(part.end), offset: part.start, is_range_request: true };
+        self.fetch_all(path, pieces, progress).await.map(drop)
     }
 
-    /// Calls `take` for each chunk of a file whose content hash is `etag`.
+    /// Calls `visit` for each chunk of a file whose content hash is `etag`.
     ///
     /// # Errors
     /// Returns `Changed` if the file now has a different hash.
@@ -95,12 +102,12 @@ impl Client {
         &self,
         path: &RemotePath,
         etag: &str,
-        mut take: impl FnMut(FileChunk),
+        mut visit: impl FnMut(FileChunk),
     ) -> Result<(), ApiError> {
         let mut after = None;
         loop {
             let page = self.chunks_page(path, etag, after).await?;
-            page.chunks.into_iter().for_each(&mut take);
+            page.chunks.into_iter().for_each(&mut visit);
             after = page.next;
             if after.is_none() {
                 return Ok(());
@@ -117,10 +124,10 @@ impl Client {
         path: &RemotePath,
         etag: &str,
         after: Option<u64>,
-    ) -> Result<FileChunks, ApiError> {
-        let page: FileChunks = self.json(Method::GET, &routes::chunks(path, after)).await?;
-        if page.etag.as_deref() != Some(etag) {
-            return Err(ApiError::Changed { what: path.shown() });
+    ) -> Result<FileChunkPage, ApiError> {
+        let page: FileChunkPage = self.json(Method::GET, &routes::chunks(path, after)).await?;
+        if page.etag.as_deref().map(|quoted| quoted.trim_matches('"')) != Some(etag) {
+            return Err(ApiError::Changed { path: path.shown() });
         }
         Ok(page)
     }
@@ -128,12 +135,12 @@ impl Client {
     async fn fetch_all(
         &self,
         path: &RemotePath,
-        pieces: &mpsc::Sender<Coming>,
+        pieces: &mpsc::Sender<DownloadEvent>,
         mut progress: Progress,
     ) -> Result<Fetched, ApiError> {
         let mut attempt = 0;
         loop {
-            let before = progress.at;
+            let before = progress.offset;
             let error = match self.fetch_rest(path, pieces, &mut progress).await {
                 Ok(fetched) => return Ok(fetched),
                 // Nothing from the old version has been delivered yet, so start over with the new one.
@@ -144,8 +151,8 @@ impl Client {
                 Err(error) => error,
             };
             // An attempt that made progress resets the retry count.
-            attempt = if progress.at > before { 1 } else { attempt + 1 };
-            if !self.pause(&error, attempt).await {
+            attempt = if progress.offset > before { 1 } else { attempt + 1 };
+            if !self.back_off(&error, attempt).await {
                 return Err(error);
             }
         }
@@ -154,7 +161,7 @@ impl Client {
     async fn fetch_rest(
         &self,
         path: &RemotePath,
-        pieces: &mpsc::Sender<Coming>,
+        pieces: &mpsc::Sender<DownloadEvent>,
         progress: &mut Progress,
     ) -> Result<Fetched, ApiError> {
         let mut request = self.request(Method::GET, &routes::file(path));
@@ -164,34 +171,37 @@ impl Client {
         if let Some(range) = progress.range() {
             request = request.header(RANGE, range);
         }
-        let mut response = match self.send_soon(request).await {
+        let mut response = match self.send_streaming(request).await {
             Err(error) if progress.etag.is_some() && error.code() == Some(ErrorCode::PreconditionFailed) => {
-                return Err(ApiError::Changed { what: path.shown() });
+                return Err(ApiError::Changed { path: path.shown() });
             }
             other => other?,
         };
-        let asked = response.url().clone();
+        let url = response.url().clone();
         let (etag, end) = check_head(path, &response, progress)?;
         if progress.etag.is_none() && response.headers().contains_key(CHUNKS) {
             let mut sizes = Vec::new();
             self.chunks(path, &etag.to_string(), |chunk| sizes.push(chunk.size)).await?;
-            pieces.send(Coming::Cut(sizes)).await.map_err(|_| ApiError::Cancelled)?;
+            pieces.send(DownloadEvent::ChunkSizes(sizes)).await.map_err(|_| ApiError::Cancelled)?;
         }
         progress.etag = Some(etag);
         progress.end = Some(end);
-        while progress.at < end {
+        while progress.offset < end {
             let next = tokio::time::timeout(STALL_MAX, response.chunk())
                 .await
-                .map_err(|_| self.broken(&asked, "the stream stalled".into()))?;
-            let piece = next.map_err(|error| self.lost(&asked, &error))?.ok_or_else(|| {
-                self.broken(&asked, format!("{} ended after {} of {end} bytes", path.shown(), progress.at))
+                .map_err(|_| self.connection_error(&url, "the stream stalled".into()))?;
+            let piece = next.map_err(|error| self.transport_error(&url, &error))?.ok_or_else(|| {
+                self.connection_error(
+                    &url,
+                    format!("{} ended after {} of {end} bytes", path.shown(), progress.offset),
+                )
             })?;
-            progress.at += piece.len() as u64;
-            if progress.at > end {
-                return Err(odd(path, "more bytes than announced"));
+            progress.offset += piece.len() as u64;
+            if progress.offset > end {
+                return Err(invalid_response(path, "the body is longer than Content-Length"));
             }
-            self.has_come(piece.len()).await;
-            pieces.send(Coming::Bytes(piece)).await.map_err(|_| ApiError::Cancelled)?;
+            self.throttle_download(piece.len()).await;
+            pieces.send(DownloadEvent::Bytes(piece)).await.map_err(|_| ApiError::Cancelled)?;
         }
         // Read to the end of the body, so that the connection can be reused.
         let _ = response.chunk().await;
@@ -199,8 +209,8 @@ impl Client {
     }
 }
 
-fn odd(path: &RemotePath, cause: &str) -> ApiError {
-    ApiError::Answer { what: format!("GET {}", path.shown()), cause: cause.to_owned() }
+fn invalid_response(path: &RemotePath, cause: &str) -> ApiError {
+    ApiError::InvalidResponse { request: format!("GET {}", path.shown()), cause: cause.to_owned() }
 }
 
 /// Validates the response headers. Returns the file's content hash and the offset at which the body ends.
@@ -210,27 +220,28 @@ fn check_head(
     progress: &Progress,
 ) -> Result<(ContentHash, u64), ApiError> {
     let headers = response.headers();
-    let etag = etag_of(headers).ok_or_else(|| odd(path, "it has no ETag that is a content hash"))?;
+    let etag = etag_of(headers)
+        .ok_or_else(|| invalid_response(path, "the ETag is missing or is not a content hash"))?;
     if progress.etag.is_some_and(|before| before != etag) {
-        return Err(ApiError::Changed { what: path.shown() });
+        return Err(ApiError::Changed { path: path.shown() });
     }
     let length: Option<u64> =
         headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
-    let length = length.ok_or_else(|| odd(path, "it has no Content-Length"))?;
+    let length = length.ok_or_else(|| invalid_response(path, "Content-Length is missing"))?;
     let is_range = progress.range().is_some();
     let expected = if is_range { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
     if response.status() != expected {
-        return Err(odd(path, &format!("status {} instead of {expected}", response.status())));
+        return Err(invalid_response(path, &format!("status {} instead of {expected}", response.status())));
     }
     if is_range {
         let start = headers.get(CONTENT_RANGE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if !start.starts_with(&format!("bytes {}-", progress.at)) {
-            return Err(odd(path, "its Content-Range does not begin where it was asked to"));
+        if !start.starts_with(&format!("bytes {}-", progress.offset)) {
+            return Err(invalid_response(path, "Content-Range does not start at the requested offset"));
         }
     }
-    let end = progress.at.saturating_add(length);
+    let end = progress.offset.saturating_add(length);
     if progress.end.is_some_and(|before| before != end) {
-        return Err(odd(path, "its length differs from what its ETag stands for"));
+        return Err(invalid_response(path, "the length changed although the ETag did not"));
     }
     Ok((etag, end))
 }

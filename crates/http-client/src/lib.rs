@@ -1,8 +1,40 @@
-//! A client of the gateway's HTTP API.
+//! A typed, asynchronous client of Haystore's HTTP API.
+//!
+//! [`Client`] has a method for each operation that the `hay` command uses. Requests and responses are the
+//! types of the [`api`] crate, which the gateway uses too.
+//!
+//! ```no_run
+//! use hay_common::random::SystemRandom;
+//! use hay_http_client::Client;
+//! use hay_http_client::config::{self, Sources};
+//! use hay_http_client::remote::RemotePath;
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! // Reads the server's address and the token from ./data/credentials.toml.
+//! let target = config::resolve(&Sources::default(), ".".as_ref())?;
+//! let client = Client::new(target, SystemRandom::shared()?)?;
+//!
+//! client.put(&RemotePath::parse("/greetings/hello.txt")?, "hello".into()).await?;
+//! for entry in client.list(&RemotePath::parse("/greetings/")?, false, None).await?.entries {
+//!     println!("{} {}", entry.name, entry.size);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `examples/quickstart.rs` is a complete program.
+//!
+//! - **Retries.** Methods retry transient failures with backoff, unless their documentation says otherwise. A
+//!   write carries the same `Idempotency-Key` on every attempt, so it takes effect once.
+//! - **Failover.** If the target lists several gateways, the client moves to the next when one fails.
+//! - **Errors.** [`ApiError::code`] returns the server's stable error code.
+//! - **Pagination.** A method that takes `after` returns one page. Pass the page's `next` to get the following
+//!   one, until `next` is `None`.
+//! - **Versions.** The client ignores response fields that it does not know, and uses defaults for fields that
+//!   an older server does not send.
 
 #![warn(missing_docs)]
 
-mod answer;
 mod archive;
 mod archive_end;
 mod audit;
@@ -14,37 +46,39 @@ mod client;
 mod cluster;
 pub mod config;
 mod copies;
-mod encryption;
 mod error;
 mod fetch;
+mod files;
 mod listings;
+#[cfg(any(test, feature = "testing"))]
+pub mod mock;
 mod namespaces;
-mod people;
 mod permissions;
+mod policies;
 pub mod remote;
 mod retries;
 mod routes;
-#[cfg(any(test, feature = "testing"))]
-pub mod scripted;
 mod servers;
 mod shares;
+mod stat;
 mod tenants;
 #[cfg(test)]
 mod tests;
 mod tiers;
 mod uploads;
 mod usage;
+mod users;
 
-pub use answer::{Entry, EntryType, FileChunk, Listing, Stat};
+pub use hay_api as api;
+
 pub use archive::Archive;
-pub use audit::{AuditFilter, AuditPage};
+pub use audit::AuditFilter;
 pub use bandwidth::Bandwidth;
-pub use body::{PIECES_WAITING, Piece, PieceBody};
-pub use changes::{Change, Changes};
-pub use client::{Client, PutBody, Stored};
+pub use body::{Piece, PieceBody, UPLOAD_QUEUE_PIECES};
+pub use client::Client;
+pub use cluster::{Maintenance, MemberKind, RepairOptions};
 pub use error::ApiError;
-pub use fetch::{Coming, Fetched, PIECES_IN_FLIGHT};
-pub use people::People;
-pub use permissions::Whom;
-pub use tenants::NewKey;
-pub use uploads::Ongoing;
+pub use fetch::{DOWNLOAD_QUEUE_PIECES, DownloadEvent, Fetched};
+pub use files::{PutBody, Stored};
+pub use permissions::Grantee;
+pub use stat::Stat;

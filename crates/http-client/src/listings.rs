@@ -1,22 +1,22 @@
 //! Paginated directory listings.
 
+use hay_api as api;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use http::Method;
 
-use super::answer::Listing;
 use super::client::Client;
 use super::error::ApiError;
 use super::routes;
 use crate::remote::RemotePath;
 
 impl Client {
-    /// Returns one page of a directory listing.
+    /// Returns one page of a directory listing. The ETags have no quotes, like those of [`Client::stat`].
     pub async fn list(
         &self,
         directory: &RemotePath,
         recursive: bool,
         after: Option<&str>,
-    ) -> Result<Listing, ApiError> {
+    ) -> Result<api::EntryPage, ApiError> {
         self.list_prefixed(directory, "", recursive, after).await
     }
 
@@ -27,8 +27,12 @@ impl Client {
         prefix: &str,
         recursive: bool,
         after: Option<&str>,
-    ) -> Result<Listing, ApiError> {
+    ) -> Result<api::EntryPage, ApiError> {
         let route = routes::list(directory, prefix, recursive, LIST_PAGE_DEFAULT, after);
-        self.json(Method::GET, &route).await
+        let mut page: api::EntryPage = self.json(Method::GET, &route).await?;
+        for etag in page.entries.iter_mut().filter_map(|entry| entry.etag.as_mut()) {
+            *etag = etag.trim_matches('"').to_owned();
+        }
+        Ok(page)
     }
 }

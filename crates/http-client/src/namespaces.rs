@@ -1,7 +1,8 @@
 //! Shared namespaces.
 
+use hay_api as api;
 use http::Method;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
 
 use super::client::Client;
 use super::error::ApiError;
@@ -10,23 +11,26 @@ use crate::remote::encode_query;
 
 impl Client {
     /// Returns the page of shared namespaces after the name `after`.
-    pub async fn namespaces(&self, after: &str) -> Result<Value, ApiError> {
+    pub async fn namespaces(&self, after: &str) -> Result<api::NamespacePage, ApiError> {
         self.json(Method::GET, &format!("{}?after={}", routes::NAMESPACES, encode_query(after))).await
     }
 
     /// Returns a shared namespace and its members.
-    pub async fn namespace(&self, name: &str) -> Result<Value, ApiError> {
+    pub async fn namespace(&self, name: &str) -> Result<api::Namespace, ApiError> {
         self.json(Method::GET, &routes::namespace(name)).await
     }
 
-    /// Creates a shared namespace. `wanted` is the request body.
-    pub async fn create_namespace(&self, wanted: &Value) -> Result<Value, ApiError> {
-        self.change(Method::POST, routes::NAMESPACES, Some(wanted)).await
+    /// Creates a shared namespace.
+    pub async fn create_namespace(
+        &self,
+        request: &api::CreateNamespaceRequest,
+    ) -> Result<api::Namespace, ApiError> {
+        self.mutate_with(Method::POST, routes::NAMESPACES, request).await
     }
 
     /// Deletes a shared namespace and its contents.
     pub async fn delete_namespace(&self, name: &str) -> Result<(), ApiError> {
-        self.change(Method::DELETE, &routes::namespace(name), None).await.map(drop)
+        self.delete(&routes::namespace(name)).await
     }
 
     /// Invites a tenant, or changes a member's permission.
@@ -35,24 +39,36 @@ impl Client {
         name: &str,
         tenant: &str,
         permission: Option<&str>,
-    ) -> Result<Value, ApiError> {
-        let wanted = json!({ "tenant": tenant, "permission": permission });
-        self.change(Method::POST, &routes::in_namespace(name, "members"), Some(&wanted)).await
+    ) -> Result<api::Namespace, ApiError> {
+        let request = api::AddNamespaceMemberRequest {
+            tenant: tenant.to_owned(),
+            permission: permission.map(str::to_owned),
+        };
+        self.mutate_with(Method::POST, &routes::in_namespace(name, "members"), &request).await
     }
 
     /// Removes a member from a shared namespace.
     pub async fn remove_namespace_member(&self, name: &str, tenant: &str) -> Result<(), ApiError> {
-        let route = format!("{}?member={}", routes::in_namespace(name, "members"), encode_query(tenant));
-        self.change(Method::DELETE, &route, None).await.map(drop)
+        self.delete(&format!("{}?member={}", routes::in_namespace(name, "members"), encode_query(tenant)))
+            .await
     }
 
-    /// Joins or leaves a namespace as the caller's tenant. `deed` is `join` or `leave`.
-    pub async fn belong_to_namespace(&self, name: &str, deed: &str) -> Result<(), ApiError> {
-        self.change(Method::POST, &routes::in_namespace(name, deed), None).await.map(drop)
+    /// Accepts an invitation to a shared namespace for the caller's tenant.
+    pub async fn join_namespace(&self, name: &str) -> Result<api::Namespace, ApiError> {
+        self.mutate(Method::POST, &routes::in_namespace(name, "join")).await
     }
 
-    /// Sets a shared namespace's quota.
-    pub async fn set_namespace_quota(&self, name: &str, quota: &Value) -> Result<Value, ApiError> {
-        self.change(Method::PUT, &routes::in_namespace(name, "quota"), Some(quota)).await
+    /// Leaves a shared namespace, or declines an invitation to it.
+    pub async fn leave_namespace(&self, name: &str) -> Result<(), ApiError> {
+        self.mutate::<IgnoredAny>(Method::POST, &routes::in_namespace(name, "leave")).await.map(drop)
+    }
+
+    /// Replaces a shared namespace's quota.
+    pub async fn set_namespace_quota(
+        &self,
+        name: &str,
+        quota: &api::SetQuotaRequest,
+    ) -> Result<api::Namespace, ApiError> {
+        self.mutate_with(Method::PUT, &routes::in_namespace(name, "quota"), quota).await
     }
 }

@@ -1,7 +1,7 @@
 //! Grants, revokes and checks permissions.
 
+use hay_api as api;
 use http::Method;
-use serde_json::{Value, json};
 
 use super::client::Client;
 use super::error::ApiError;
@@ -10,79 +10,75 @@ use crate::remote::{RemotePath, encode_query};
 
 /// The recipient of a grant.
 #[derive(Debug, Clone, Copy)]
-pub struct Whom<'w> {
+pub struct Grantee<'a> {
     /// A tenant, `user:NAME`, `group:NAME` or `everybody`.
-    pub to: &'w str,
-    /// The id of a single key, user or group of that tenant.
-    pub key: Option<&'w str>,
+    pub to: &'a str,
+    /// The ID of a single key, user or group of that tenant.
+    pub principal: Option<&'a str>,
 }
 
-impl Whom<'_> {
+impl Grantee<'_> {
     fn query(&self) -> String {
-        let key = self.key.map(|key| format!("&principal={}", encode_query(key))).unwrap_or_default();
-        format!("&to={}{key}", encode_query(self.to))
+        let principal =
+            self.principal.map(|id| format!("&principal={}", encode_query(id))).unwrap_or_default();
+        format!("&to={}{principal}", encode_query(self.to))
     }
 }
 
-fn slashed(path: &RemotePath) -> String {
-    format!("/{}", path.as_str())
-}
-
 impl Client {
-    /// Grants a permission on a path.
+    /// Grants `viewer`, `editor` or `owner` on a path. `expires_at` is a date or an RFC 3339 timestamp.
     pub async fn grant(
         &self,
         path: &RemotePath,
-        whom: Whom<'_>,
+        grantee: Grantee<'_>,
         permission: &str,
-        expires: Option<&str>,
-    ) -> Result<Value, ApiError> {
-        let wanted = json!({
-            "path": slashed(path),
-            "permission": permission,
-            "to": whom.to,
-            "principal": whom.key,
-            "expires_at": expires,
-        });
-        self.change(Method::POST, routes::PERMISSIONS, Some(&wanted)).await
+        expires_at: Option<&str>,
+    ) -> Result<api::CreatedGrant, ApiError> {
+        let request = api::GrantRequest {
+            path: path.absolute(),
+            permission: permission.to_owned(),
+            to: grantee.to.to_owned(),
+            principal: grantee.principal.map(str::to_owned),
+            expires_at: expires_at.map(str::to_owned),
+        };
+        self.mutate_with(Method::POST, routes::PERMISSIONS, &request).await
     }
 
     /// Revokes one permission, or with `None` all that the grantee has on the path.
     pub async fn revoke(
         &self,
         path: &RemotePath,
-        whom: Whom<'_>,
+        grantee: Grantee<'_>,
         permission: Option<&str>,
     ) -> Result<(), ApiError> {
         let permission = permission.map(|name| format!("&permission={name}")).unwrap_or_default();
-        let route = format!(
-            "{}?path={}{}{permission}",
-            routes::PERMISSIONS,
-            encode_query(&slashed(path)),
-            whom.query()
-        );
-        self.change(Method::DELETE, &route, None).await.map(drop)
+        let path = encode_query(&path.absolute());
+        self.delete(&format!("{}?path={path}{}{permission}", routes::PERMISSIONS, grantee.query())).await
     }
 
-    /// Checks whether `whom`, or by default the caller, has a permission.
+    /// Checks whether `grantee`, or by default the caller, has a permission.
     pub async fn check_permission(
         &self,
         path: &RemotePath,
         permission: &str,
-        whom: Option<Whom<'_>>,
-    ) -> Result<Value, ApiError> {
-        let whom = whom.map(|whom| whom.query()).unwrap_or_default();
-        let path = encode_query(&slashed(path));
-        let route = format!("{}/check?path={path}&permission={permission}{whom}", routes::PERMISSIONS);
+        grantee: Option<Grantee<'_>>,
+    ) -> Result<api::PermissionCheck, ApiError> {
+        let grantee = grantee.map(|grantee| grantee.query()).unwrap_or_default();
+        let path = encode_query(&path.absolute());
+        let route = format!("{}/check?path={path}&permission={permission}{grantee}", routes::PERMISSIONS);
         self.json(Method::GET, &route).await
     }
 
     /// Lists the grants on a path and its parent directories. Without a path, returns a page of all grants.
-    pub async fn permissions(&self, path: Option<&RemotePath>, after: &str) -> Result<Value, ApiError> {
-        let which = match path {
-            Some(path) => format!("path={}", encode_query(&slashed(path))),
+    pub async fn permissions(
+        &self,
+        path: Option<&RemotePath>,
+        after: &str,
+    ) -> Result<api::GrantPage, ApiError> {
+        let query = match path {
+            Some(path) => format!("path={}", encode_query(&path.absolute())),
             None => format!("after={}", encode_query(after)),
         };
-        self.json(Method::GET, &format!("{}?{which}", routes::PERMISSIONS)).await
+        self.json(Method::GET, &format!("{}?{query}", routes::PERMISSIONS)).await
     }
 }

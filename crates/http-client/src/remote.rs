@@ -16,10 +16,10 @@ pub enum RemotePathError {
     #[error("{0:?} has a segment `.` or `..`; stored paths are never relative")]
     DotSegment(String),
     /// The path contains a NUL character.
-    #[error("{0:?} holds a NUL character")]
+    #[error("{0:?} contains a NUL character")]
     Nul(String),
     /// The path is the root, but a name is required.
-    #[error("the path names no file")]
+    #[error("the path has no file name")]
     NoName,
 }
 
@@ -34,21 +34,26 @@ impl RemotePath {
     ///
     /// # Errors
     /// Rejects NUL characters and empty, `.` or `..` segments.
-    pub fn parse(typed: &str) -> Result<Self, RemotePathError> {
-        let text = typed.strip_prefix('/').unwrap_or(typed);
+    pub fn parse(input: &str) -> Result<Self, RemotePathError> {
+        let text = input.strip_prefix('/').unwrap_or(input);
         let inner = text.strip_suffix('/').unwrap_or(text);
         for segment in inner.split('/').filter(|_| !inner.is_empty()) {
-            check_segment(typed, segment)?;
+            check_segment(input, segment)?;
         }
         if text == "/" {
-            return Err(RemotePathError::EmptySegment(typed.to_owned()));
+            return Err(RemotePathError::EmptySegment(input.to_owned()));
         }
         Ok(Self { text: text.to_owned() })
     }
 
     /// Formats the path for display, with a leading slash and control characters escaped.
     pub fn shown(&self) -> String {
-        hay_common::text::shown(&format!("/{}", self.text))
+        hay_common::text::shown(&self.absolute())
+    }
+
+    /// The path with a leading slash.
+    pub fn absolute(&self) -> String {
+        format!("/{}", self.text)
     }
 
     /// The path as the API expects it, without a leading slash.
@@ -108,11 +113,11 @@ impl RemotePath {
     }
 }
 
-fn check_segment(whole: &str, segment: &str) -> Result<(), RemotePathError> {
+fn check_segment(path: &str, segment: &str) -> Result<(), RemotePathError> {
     match segment {
-        "" => Err(RemotePathError::EmptySegment(whole.to_owned())),
-        "." | ".." => Err(RemotePathError::DotSegment(whole.to_owned())),
-        _ if segment.contains('\0') => Err(RemotePathError::Nul(whole.to_owned())),
+        "" => Err(RemotePathError::EmptySegment(path.to_owned())),
+        "." | ".." => Err(RemotePathError::DotSegment(path.to_owned())),
+        _ if segment.contains('\0') => Err(RemotePathError::Nul(path.to_owned())),
         _ => Ok(()),
     }
 }
@@ -127,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_read_with_and_without_a_slash_in_front() {
+    fn leading_slash_is_optional() {
         assert_eq!(RemotePath::parse("/a/b").unwrap(), RemotePath::parse("a/b").unwrap());
         assert!(RemotePath::parse("/").unwrap().is_root());
         assert!(RemotePath::parse("").unwrap().is_root());
@@ -137,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_paths_are_refused_before_a_url_library_mends_them() {
+    fn dot_and_empty_segments_are_rejected() {
         for path in ["..", "/a/../b", "a/./b", "a//b", "//", "a/..", "a\0b"] {
             assert!(RemotePath::parse(path).is_err(), "{path:?}");
         }
@@ -145,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn every_odd_character_is_escaped_but_the_slash() {
+    fn encoding_escapes_everything_but_slashes() {
         let path = RemotePath::parse("/a b/ü%2e?#.txt").unwrap();
         assert_eq!(path.encoded(), "a%20b/%C3%BC%252e%3F%23.txt");
         assert_eq!(RemotePath::parse("x").unwrap().join("y/z").unwrap().encoded(), "x/y/z");

@@ -1,8 +1,8 @@
 //! Builds the URL paths of the HTTP API (docs/http-api.md).
 
+use hay_common::ids::VolumeId;
 use hay_common::limits::LIST_PAGE_MAX;
 
-use crate::AuditFilter;
 use crate::remote::{RemotePath, encode_query};
 
 /// A file, or a directory if the path ends in a slash.
@@ -45,31 +45,17 @@ pub fn changes(prefix: &RemotePath, after: Option<&str>, wait_s: u64) -> String 
     format!("/api/nfs/changes?prefix={}&wait={wait_s}{after}", encode_query(prefix.as_str()))
 }
 
-/// The page of the audit log after a cursor.
-pub fn audit(wanted: &AuditFilter, proof: bool, after: Option<&str>) -> String {
-    let AuditFilter { tenant, principal, since, until, path } = wanted;
-    let (since, until) = (since.map(|ms| ms.to_string()), until.map(|ms| ms.to_string()));
-    let parameters = [
-        ("tenant", tenant.as_deref()),
-        ("principal", principal.as_deref()),
-        ("since_ms", since.as_deref()),
-        ("until_ms", until.as_deref()),
-        ("path", path.as_deref()),
-        ("after", after),
-    ];
-    let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let given: String = given.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect();
-    format!("/api/nfs/audit?proof={proof}{given}")
-}
+/// The audit log.
+pub const AUDIT: &str = "/api/nfs/audit";
 
 /// The cluster's status.
 pub const CLUSTER: &str = "/api/nfs/cluster";
 /// All volumes, paginated by `after`.
 pub const VOLUMES: &str = "/api/nfs/volumes";
 /// Starts or cancels a volume's repair.
-pub fn repair(volume: u64, dry_run: bool, give_up: bool, lost: Option<&str>) -> String {
+pub fn repair(volume: VolumeId, dry_run: bool, cancel: bool, lost: Option<&str>) -> String {
     let without = lost.map(|lost| format!("&without={}", encode_query(lost))).unwrap_or_default();
-    format!("{VOLUMES}/{volume}/repair?dry_run={dry_run}&give_up={give_up}{without}")
+    format!("{VOLUMES}/{volume}/repair?dry_run={dry_run}&give_up={cancel}{without}")
 }
 
 /// Creates volumes of a size class.
@@ -78,13 +64,13 @@ pub fn create_volumes(class: &str, count: u32) -> String {
 }
 
 /// Seals a volume.
-pub fn seal(volume: u32, dry_run: bool) -> String {
+pub fn seal(volume: VolumeId, dry_run: bool) -> String {
     format!("{VOLUMES}/{volume}/seal?dry_run={dry_run}")
 }
 
 /// A background job on a volume: `verify` or `compact`.
-pub fn chore(volume: u64, chore: &str) -> String {
-    format!("{VOLUMES}/{volume}/{chore}")
+pub fn maintenance(volume: VolumeId, job: &str) -> String {
+    format!("{VOLUMES}/{volume}/{job}")
 }
 
 /// The status of the storage tiers.
@@ -103,6 +89,7 @@ pub fn move_volume(volume: u32, to: &str, dry_run: bool) -> String {
 
 /// The moves in progress.
 pub const JOBS: &str = "/api/nfs/jobs";
+pub const BACKGROUND_JOBS: &str = "/api/nfs/jobs/background";
 /// An action on a move: `pause`, `resume` or `cancel`.
 pub fn job_action(job: u64, action: &str, dry_run: bool) -> String {
     format!("{JOBS}/{job}/{action}?dry_run={dry_run}")
@@ -114,7 +101,7 @@ pub fn members(kind: &str, change: &str, name: &str, dry_run: bool) -> String {
 }
 
 /// Compares a volume's needles with the metadata, starting at a cursor.
-pub fn records(volume: u64, from: Option<&str>) -> String {
+pub fn records(volume: VolumeId, from: Option<&str>) -> String {
     let from = from.map(|from| format!("?from={}", encode_query(from))).unwrap_or_default();
     format!("{VOLUMES}/{volume}/records{from}")
 }
@@ -170,8 +157,8 @@ pub fn tenant(name: &str) -> String {
 }
 
 /// A tenant operation: `suspend`, `resume` or `rename`.
-pub fn tenant_change(tenant: &str, change: &str) -> String {
-    format!("{}/{change}", self::tenant(tenant))
+pub fn tenant_action(tenant: &str, action: &str) -> String {
+    format!("{}/{action}", self::tenant(tenant))
 }
 
 /// A tenant's quota.
@@ -214,7 +201,7 @@ pub fn group(name: &str) -> String {
 }
 
 /// A group's members.
-pub fn members_of(group: &str) -> String {
+pub fn group_members(group: &str) -> String {
     format!("{}/members", self::group(group))
 }
 
@@ -241,8 +228,8 @@ pub fn namespace(name: &str) -> String {
 }
 
 /// A sub-resource of a namespace: `members`, `join`, `leave` or `quota`.
-pub fn in_namespace(name: &str, what: &str) -> String {
-    format!("{}/{what}", namespace(name))
+pub fn in_namespace(name: &str, resource: &str) -> String {
+    format!("{}/{resource}", namespace(name))
 }
 
 /// The tenant's usage.

@@ -23,10 +23,10 @@ impl Servers {
     }
 
     /// Fails over from the server of a failed request to the next one, unless another request already has.
-    pub(super) fn leave(&self, request: &Url) {
-        let is_asked =
+    pub(super) fn fail_over(&self, request: &Url) {
+        let is_failed =
             |address: &String| Url::parse(address).is_ok_and(|url| url.origin() == request.origin());
-        if let Some(at) = self.addresses.iter().position(is_asked) {
+        if let Some(at) = self.addresses.iter().position(is_failed) {
             let next = (at + 1) % self.addresses.len().max(1);
             let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
         }
@@ -38,16 +38,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_fails_is_left_once_however_many_requests_it_fails() {
+    fn concurrent_failures_fail_over_once() {
         let servers = Servers::new(vec!["http://a:1".to_owned(), "http://b".to_owned()]);
         let url = |text: &str| Url::parse(text).unwrap();
         assert_eq!(servers.current(), "http://a:1");
-        servers.leave(&url("http://a:1/api/nfs/files/x"));
-        servers.leave(&url("http://a:1/api/nfs/files/y"));
+        servers.fail_over(&url("http://a:1/api/nfs/files/x"));
+        servers.fail_over(&url("http://a:1/api/nfs/files/y"));
         assert_eq!(servers.current(), "http://b");
-        servers.leave(&url("http://elsewhere/"));
+        servers.fail_over(&url("http://elsewhere/"));
         assert_eq!(servers.current(), "http://b");
-        servers.leave(&url("http://b:80/z"));
+        servers.fail_over(&url("http://b:80/z"));
         assert_eq!(servers.current(), "http://a:1", "the default port is the same server");
     }
 }

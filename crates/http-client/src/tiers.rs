@@ -15,7 +15,7 @@ impl Client {
     }
 
     /// Returns the tiers that a read of the file would touch now.
-    pub async fn file_tier(&self, path: &RemotePath) -> Result<serde_json::Value, ApiError> {
+    pub async fn file_tier(&self, path: &RemotePath) -> Result<hay_api::FileTier, ApiError> {
         self.json(Method::GET, &routes::file_tier(path)).await
     }
 
@@ -32,6 +32,11 @@ impl Client {
     /// Lists the moves in progress.
     pub async fn jobs(&self) -> Result<JobList, ApiError> {
         self.json(Method::GET, routes::JOBS).await
+    }
+
+    /// Lists the background jobs of the servers.
+    pub async fn background_jobs(&self) -> Result<hay_api::BackgroundJobs, ApiError> {
+        self.json(Method::GET, routes::BACKGROUND_JOBS).await
     }
 
     /// Pauses, resumes or cancels a move, or with `dry_run` only checks that this is possible.

@@ -1,62 +1,79 @@
 //! Usage reports, charging modes and content references.
 
+use hay_api as api;
+use hay_common::charging::Charging;
 use http::Method;
-use serde_json::{Value, json};
 
 use super::client::Client;
 use super::error::ApiError;
 use super::routes;
 use crate::remote::encode_query;
 
-/// Whether a report has its end, which in CSV is the row of totals. A proxy may have dropped the length.
-fn is_complete(report: &[u8], format: &str) -> bool {
-    if format != "csv" {
-        return serde_json::from_slice::<serde::de::IgnoredAny>(report).is_ok();
-    }
-    let text = String::from_utf8_lossy(report);
-    text.ends_with('\n') && text.lines().next_back().and_then(|row| row.split(',').nth(1)) == Some("total")
+fn report_route(tenant: Option<&str>, from: Option<&str>, to: Option<&str>, format: &str) -> String {
+    let parameters = [("tenant", tenant), ("from", from), ("to", to)];
+    let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let query: String = given.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect();
+    format!("{}/report?format={format}{query}", routes::USAGE)
+}
+
+/// Whether a CSV report ends with its row of totals. A proxy may have dropped the length.
+fn is_complete(csv: &str) -> bool {
+    csv.ends_with('\n') && csv.lines().next_back().and_then(|row| row.split(',').nth(1)) == Some("total")
 }
 
 impl Client {
-    /// Returns a tenant's raw usage report in `format`, `json` or `csv`. The server chooses defaults for
-    /// omitted arguments.
-    pub async fn usage_report(
+    /// Returns the usage and quota of the caller's tenant.
+    pub async fn usage(&self) -> Result<api::TenantUsage, ApiError> {
+        self.json(Method::GET, routes::USAGE).await
+    }
+
+    /// Like [`Client::usage_report`], as CSV.
+    pub async fn usage_report_csv(
         &self,
         tenant: Option<&str>,
-        (from, to): (Option<&str>, Option<&str>),
-        format: &str,
-    ) -> Result<Vec<u8>, ApiError> {
-        let said = [("tenant", tenant), ("from", from), ("to", to)];
-        let said = said.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        let said: String = said.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect();
-        let route = format!("{}/report?format={format}{said}", routes::USAGE);
-        let report = self.bytes(&route).await?;
-        if !is_complete(&report, format) {
-            return Err(ApiError::Answer {
-                what: route,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<String, ApiError> {
+        let route = report_route(tenant, from, to, "csv");
+        let csv = String::from_utf8_lossy(&self.bytes(&route).await?).into_owned();
+        if !is_complete(&csv) {
+            return Err(ApiError::InvalidResponse {
+                request: route,
                 cause: "the report is incomplete; try again".into(),
             });
         }
-        Ok(report)
+        Ok(csv)
     }
 
-    /// Returns the charging mode, after setting it if `mode` is given.
-    pub async fn charging(&self, mode: Option<&str>) -> Result<Value, ApiError> {
+    /// Returns a tenant's usage report. `from` and `to` are dates such as 2026-12-31.
+    pub async fn usage_report(
+        &self,
+        tenant: Option<&str>,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<api::UsageReport, ApiError> {
+        self.json(Method::GET, &report_route(tenant, from, to, "json")).await
+    }
+
+    /// Returns the charging policy.
+    pub async fn charging(&self) -> Result<api::ChargingStatus, ApiError> {
+        self.json(Method::GET, &format!("{}/charging", routes::USAGE)).await
+    }
+
+    /// Sets the charging policy.
+    pub async fn set_charging(&self, charging: Charging) -> Result<api::ChargingStatus, ApiError> {
         let route = format!("{}/charging", routes::USAGE);
-        match mode {
-            None => self.json(Method::GET, &route).await,
-            Some(mode) => self.change(Method::PUT, &route, Some(&json!({ "charging": mode }))).await,
-        }
+        self.mutate_with(Method::PUT, &route, &api::SetChargingRequest { charging }).await
     }
 
     /// Returns a page of the content hashes of a file.
-    pub async fn contents_of(&self, path: &str, after: &str) -> Result<Value, ApiError> {
+    pub async fn file_contents(&self, path: &str, after: &str) -> Result<api::ContentHashPage, ApiError> {
         let (path, after) = (encode_query(path), encode_query(after));
         self.json(Method::GET, &format!("{}/contents?path={path}&after={after}", routes::USAGE)).await
     }
 
     /// Returns the tenants that reference a content.
-    pub async fn content(&self, hash: &str) -> Result<Value, ApiError> {
+    pub async fn content(&self, hash: &str) -> Result<api::Content, ApiError> {
         self.json(Method::GET, &format!("{}/{}", routes::CONTENTS, encode_query(hash))).await
     }
 
@@ -65,11 +82,12 @@ impl Client {
     pub async fn shared_contents(
         &self,
         tenant: &str,
-        (to_others, hash): (bool, &str),
+        to_others: bool,
+        hash: &str,
         after: &str,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<api::SharedContentPage, ApiError> {
         let (tenant, hash, after) = (encode_query(tenant), encode_query(hash), encode_query(after));
-        let asked = format!("tenant={tenant}&to_others={to_others}&hash={hash}&after={after}");
-        self.json(Method::GET, &format!("{}/contents?{asked}", routes::SHARES)).await
+        let query = format!("tenant={tenant}&to_others={to_others}&hash={hash}&after={after}");
+        self.json(Method::GET, &format!("{}/contents?{query}", routes::SHARES)).await
     }
 }

@@ -5,8 +5,8 @@
 
 use hay_common::limits::{
     COMPOSED_PARTS_MAX, CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
-    IDENTITY_BYTES_MAX, PATH_BYTES_MAX, SEGMENT_BYTES_MAX, SHARE_PASSWORD_BYTES_MAX, UPLOAD_LIFE_MAX,
-    UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, USER_METADATA_PAIRS_MAX,
+    IDENTITY_BYTES_MAX, PATH_BYTES_MAX, SEGMENT_BYTES_MAX, SHARE_PASSWORD_BYTES_MAX, UPLOAD_PIECE_BYTES_MAX,
+    UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX, USER_METADATA_PAIRS_MAX,
 };
 use serde_json::{Value, json};
 
@@ -79,7 +79,7 @@ fn fields() -> Vec<(&'static str, Value)> {
             "NewUpload.chunk_size",
             json!({ "minimum": UPLOAD_PIECE_BYTES_MIN, "maximum": UPLOAD_PIECE_BYTES_MAX }),
         ),
-        ("NewUpload.ttl", json!({ "minimum": 1, "maximum": UPLOAD_LIFE_MAX.as_secs() })),
+        ("NewUpload.ttl", json!({ "minimum": 1, "maximum": UPLOAD_TTL_MAX.as_secs() })),
         ("NewUpload.sha256", pattern(SHA256)),
     ]
 }
@@ -100,9 +100,9 @@ pub(super) fn constrain_fields(document: &mut Value) {
     }
 }
 
-/// Returns the schema of a text parameter. `place` is `path`, `query` or `header`.
-pub(super) fn text_parameter(operation: &str, place: &str, name: &str) -> Value {
-    let constraint = match (operation, place, name) {
+/// Returns the schema of a text parameter. `location` is `path`, `query` or `header`.
+pub(super) fn text_parameter(operation: &str, location: &str, name: &str) -> Value {
+    let constraint = match (operation, location, name) {
         // This filter takes any prefix.
         ("listAudit", _, "path") => Value::Null,
         (_, _, "path") | ("listChanges", _, "prefix") => path(),

@@ -5,47 +5,38 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::Stream;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::portions::Taken;
-use crate::server::usage::InWork;
-
-/// A body failed midway. The connection is aborted, so that the client cannot mistake the data for a complete
-/// body.
-#[derive(Debug, thiserror::Error)]
-#[error("the file could not be read to its end: {0}")]
-pub(crate) struct BrokenOff(pub(crate) String);
-
-/// The parts of a streamed body, in order.
-pub(crate) type PartStream = Pin<Box<dyn Stream<Item = Result<Bytes, BrokenOff>> + Send>>;
+use crate::download::producer::{PartStream, StreamError};
+use crate::fair_share::SharePermit;
+use crate::server::activity::InFlight;
 
 /// A response body. Its length is known, except for archives and gRPC replies.
 pub(crate) struct ReplyBody {
     inner: Inner,
     /// The request counts as in flight until the body is dropped.
     _permit: Option<Arc<OwnedSemaphorePermit>>,
-    _portion: Option<Arc<Taken>>,
-    _in_work: Option<InWork>,
+    _share_permit: Option<Arc<SharePermit>>,
+    _in_flight: Option<InFlight>,
 }
 
 enum Inner {
-    Whole(Option<Bytes>),
-    Parts {
+    Full(Option<Bytes>),
+    Sized {
         stream: PartStream,
-        left: u64,
+        remaining: u64,
     },
     /// A stream of unknown length, followed by trailers.
-    Open {
+    Chunked {
         stream: PartStream,
         trailers: Option<oneshot::Receiver<HeaderMap>>,
     },
     /// For HEAD: no data, but the length that GET would return.
-    Announced(u64),
+    LengthOnly(u64),
     /// The messages and final status of a gRPC call.
-    Messages(tonic::body::Body),
+    Grpc(tonic::body::Body),
 }
 
 impl Default for ReplyBody {
@@ -55,8 +46,8 @@ impl Default for ReplyBody {
 }
 
 impl ReplyBody {
-    fn of(inner: Inner) -> Self {
-        Self { inner, _permit: None, _portion: None, _in_work: None }
+    fn new(inner: Inner) -> Self {
+        Self { inner, _permit: None, _share_permit: None, _in_flight: None }
     }
 
     /// Holds the permit until the body is dropped.
@@ -65,53 +56,53 @@ impl ReplyBody {
     }
 
     /// Holds the caller's share of the limit until the body is dropped.
-    pub(crate) fn keep_portion(&mut self, portion: impl Into<Arc<Taken>>) {
-        self._portion = Some(portion.into());
+    pub(crate) fn hold_share_permit(&mut self, share_permit: impl Into<Arc<SharePermit>>) {
+        self._share_permit = Some(share_permit.into());
     }
 
     /// Marks the connection as busy until the body is dropped.
-    pub(crate) fn keep_connection(&mut self, in_work: InWork) {
-        self._in_work = Some(in_work);
+    pub(crate) fn hold_connection(&mut self, in_flight: InFlight) {
+        self._in_flight = Some(in_flight);
     }
 
     pub(crate) fn empty() -> Self {
-        Self::of(Inner::Whole(None))
+        Self::new(Inner::Full(None))
     }
 
-    pub(crate) fn whole(bytes: Bytes) -> Self {
-        Self::of(Inner::Whole(Some(bytes).filter(|b| !b.is_empty())))
+    pub(crate) fn full(bytes: Bytes) -> Self {
+        Self::new(Inner::Full(Some(bytes).filter(|b| !b.is_empty())))
     }
 
     /// A stream of exactly `length` bytes.
-    pub(crate) fn parts(length: u64, stream: PartStream) -> Self {
-        Self::of(Inner::Parts { stream, left: length })
+    pub(crate) fn sized(length: u64, stream: PartStream) -> Self {
+        Self::new(Inner::Sized { stream, remaining: length })
     }
 
     /// A stream of unknown length. The producer must send the trailers before the stream ends.
-    pub(crate) fn open(stream: PartStream, trailers: oneshot::Receiver<HeaderMap>) -> Self {
-        Self::of(Inner::Open { stream, trailers: Some(trailers) })
+    pub(crate) fn chunked(stream: PartStream, trailers: oneshot::Receiver<HeaderMap>) -> Self {
+        Self::new(Inner::Chunked { stream, trailers: Some(trailers) })
     }
 
     /// The body of a gRPC reply.
-    pub(crate) fn messages(body: tonic::body::Body) -> Self {
-        Self::of(Inner::Messages(body))
+    pub(crate) fn grpc(body: tonic::body::Body) -> Self {
+        Self::new(Inner::Grpc(body))
     }
 
     /// A body with a length but no data, for HEAD.
-    pub(crate) fn announced(length: u64) -> Self {
-        Self::of(Inner::Announced(length))
+    pub(crate) fn length_only(length: u64) -> Self {
+        Self::new(Inner::LengthOnly(length))
     }
 
     /// Drops the data but keeps the length, for HEAD.
-    pub(crate) fn without_bytes(self) -> Self {
+    pub(crate) fn into_length_only(self) -> Self {
         let length = self.length();
-        Self { inner: Inner::Announced(length), ..self }
+        Self { inner: Inner::LengthOnly(length), ..self }
     }
 
     /// Returns the data if the body is fully buffered.
-    pub(crate) fn all_bytes(&mut self) -> Option<&mut Bytes> {
+    pub(crate) fn buffered_mut(&mut self) -> Option<&mut Bytes> {
         match &mut self.inner {
-            Inner::Whole(bytes) => bytes.as_mut(),
+            Inner::Full(bytes) => bytes.as_mut(),
             _ => None,
         }
     }
@@ -119,63 +110,65 @@ impl ReplyBody {
     /// Bytes remaining, or 0 if the length is unknown.
     pub(crate) fn length(&self) -> u64 {
         match &self.inner {
-            Inner::Whole(bytes) => bytes.as_ref().map_or(0, |b| b.len() as u64),
-            Inner::Parts { left, .. } => *left,
-            Inner::Announced(length) => *length,
-            Inner::Open { .. } | Inner::Messages(_) => 0,
+            Inner::Full(bytes) => bytes.as_ref().map_or(0, |b| b.len() as u64),
+            Inner::Sized { remaining, .. } => *remaining,
+            Inner::LengthOnly(length) => *length,
+            Inner::Chunked { .. } | Inner::Grpc(_) => 0,
         }
     }
 }
 
 impl Body for ReplyBody {
     type Data = Bytes;
-    type Error = BrokenOff;
+    type Error = StreamError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, StreamError>>> {
         match &mut self.inner {
-            Inner::Whole(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
-            Inner::Announced(_) => Poll::Ready(None),
-            Inner::Messages(body) => {
-                Pin::new(body).poll_frame(cx).map_err(|status| BrokenOff(status.message().to_owned()))
+            Inner::Full(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
+            Inner::LengthOnly(_) => Poll::Ready(None),
+            Inner::Grpc(body) => {
+                Pin::new(body).poll_frame(cx).map_err(|status| StreamError(status.message().to_owned()))
             }
-            Inner::Open { stream, trailers } => stream.as_mut().poll_next(cx).map(|next| match next {
+            Inner::Chunked { stream, trailers } => stream.as_mut().poll_next(cx).map(|next| match next {
                 Some(part) => Some(part.map(Frame::data)),
                 None => trailers.take()?.try_recv().ok().map(|trailers| Ok(Frame::trailers(trailers))),
             }),
-            Inner::Parts { left: 0, .. } => Poll::Ready(None),
-            Inner::Parts { stream, left } => match stream.as_mut().poll_next(cx) {
+            Inner::Sized { remaining: 0, .. } => Poll::Ready(None),
+            Inner::Sized { stream, remaining } => match stream.as_mut().poll_next(cx) {
                 Poll::Pending => Poll::Pending,
-                Poll::Ready(Some(Ok(bytes))) if bytes.len() as u64 <= *left => {
-                    *left -= bytes.len() as u64;
+                Poll::Ready(Some(Ok(bytes))) if bytes.len() as u64 <= *remaining => {
+                    *remaining -= bytes.len() as u64;
                     Poll::Ready(Some(Ok(Frame::data(bytes))))
                 }
                 Poll::Ready(Some(Ok(_))) => {
-                    Poll::Ready(Some(Err(BrokenOff("more bytes came than the file has".into()))))
+                    Poll::Ready(Some(Err(StreamError("the stream is longer than the file".into()))))
                 }
                 Poll::Ready(Some(Err(broken))) => Poll::Ready(Some(Err(broken))),
-                Poll::Ready(None) => Poll::Ready(Some(Err(BrokenOff(format!("{left} bytes are missing"))))),
+                Poll::Ready(None) => {
+                    Poll::Ready(Some(Err(StreamError(format!("{remaining} bytes are missing")))))
+                }
             },
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.inner {
-            Inner::Whole(bytes) => bytes.is_none(),
-            Inner::Parts { left, .. } => *left == 0,
-            Inner::Announced(_) => true,
-            Inner::Open { .. } => false,
-            Inner::Messages(body) => body.is_end_stream(),
+            Inner::Full(bytes) => bytes.is_none(),
+            Inner::Sized { remaining, .. } => *remaining == 0,
+            Inner::LengthOnly(_) => true,
+            Inner::Chunked { .. } => false,
+            Inner::Grpc(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
             // For HEAD, hyper uses the `Content-Length` header that is already set.
-            Inner::Announced(_) => SizeHint::with_exact(0),
-            Inner::Open { .. } | Inner::Messages(_) => SizeHint::default(),
+            Inner::LengthOnly(_) => SizeHint::with_exact(0),
+            Inner::Chunked { .. } | Inner::Grpc(_) => SizeHint::default(),
             _ => SizeHint::with_exact(self.length()),
         }
     }
@@ -190,16 +183,16 @@ mod tests {
     async fn collect(
         length: u64,
         parts: Vec<Result<&'static [u8], &'static str>>,
-    ) -> Result<Bytes, BrokenOff> {
-        let parts = parts.into_iter().map(|p| p.map(Bytes::from_static).map_err(|e| BrokenOff(e.into())));
-        ReplyBody::parts(length, Box::pin(futures::stream::iter(parts))).collect().await.map(|c| c.to_bytes())
+    ) -> Result<Bytes, StreamError> {
+        let parts = parts.into_iter().map(|p| p.map(Bytes::from_static).map_err(|e| StreamError(e.into())));
+        ReplyBody::sized(length, Box::pin(futures::stream::iter(parts))).collect().await.map(|c| c.to_bytes())
     }
 
     #[tokio::test]
-    async fn what_was_left_out_is_said_behind_an_open_body() {
+    async fn chunked_body_ends_with_trailers() {
         let (sender, trailers) = oneshot::channel();
         let parts = [Ok(Bytes::from_static(b"he")), Ok(Bytes::from_static(b"llo"))];
-        let body = ReplyBody::open(Box::pin(futures::stream::iter(parts).fuse()), trailers);
+        let body = ReplyBody::chunked(Box::pin(futures::stream::iter(parts).fuse()), trailers);
         assert_eq!(body.size_hint().exact(), None);
         sender.send(HeaderMap::from_iter([(http::header::AGE, http::HeaderValue::from(7))])).unwrap();
         let collected = body.collect().await.unwrap();
@@ -208,10 +201,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_whole_body_ends_well() {
+    async fn sized_body_must_match_its_length() {
         assert_eq!(&collect(5, vec![Ok(b"he"), Ok(b"llo")]).await.unwrap()[..], b"hello");
         assert!(collect(5, vec![Ok(b"he")]).await.is_err(), "too short");
-        assert!(collect(5, vec![Ok(b"hello"), Ok(b"!")]).await.is_ok(), "nobody asks beyond the end");
+        assert!(
+            collect(5, vec![Ok(b"hello"), Ok(b"!")]).await.is_ok(),
+            "the stream is not polled past its length"
+        );
         assert!(collect(4, vec![Ok(b"he"), Ok(b"llo")]).await.is_err(), "too long");
         assert!(collect(5, vec![Ok(b"he"), Err("gone")]).await.is_err());
     }

@@ -1,20 +1,18 @@
 //! Formats entries for clients, as JSON and as a file's response headers.
 
+use hay_api as api;
 use hay_common::ids::ContentHash;
-use hay_common::model::{EntryInfo, EntryKind, LinkTarget};
+use hay_common::model::{EntryInfo, LinkTarget};
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, LAST_MODIFIED, VARY,
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use schemars::JsonSchema;
-use serde::Serialize;
 
-use super::moment::Moment;
 use crate::request::attributes::metadata_headers;
 use crate::request::conditions::{entity_tag, http_date};
-use crate::request::path::MOUNTS;
+use crate::request::path::MOUNT_DIRECTORY;
 
 /// The entry's type: `file` or `directory`.
 pub(crate) const TYPE_HEADER: HeaderName = HeaderName::from_static("x-haystore-type");
@@ -27,56 +25,32 @@ const CHUNKS_HEADER: HeaderName = HeaderName::from_static("x-haystore-chunks");
 
 /// The ETag of the data in the chunks as sent, if it is stored in different chunks. The client cannot predict
 /// the stored file's ETag.
-const SENT_TAG_HEADER: HeaderName = HeaderName::from_static("x-haystore-sent-etag");
+const SENT_ETAG_HEADER: HeaderName = HeaderName::from_static("x-haystore-sent-etag");
 
 /// Characters to escape in a path header: all but RFC 3986's unreserved characters, slashes and the colon of
 /// `tenant:`.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
 
-/// A file, directory, link or mount.
-#[derive(Debug, Serialize, PartialEq, Eq, JsonSchema)]
-pub(crate) struct EntryJson {
-    name: String,
-    path: String,
-    #[serde(rename = "type")]
-    kind: EntryKind,
-    size: u64,
-    etag: Option<String>,
-    modified: Moment,
-    content_type: Option<String>,
-    /// A link's destination.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target: Option<String>,
-}
-
 /// Formats a link's destination as a path of the file routes.
-fn named(link: &LinkTarget) -> String {
+fn link_path(link: &LinkTarget) -> String {
     // A shared namespace is named by its mount path instead of a tenant name.
-    let front = if link.tenant_name.starts_with(MOUNTS) { "" } else { "tenant:" };
-    format!("{front}{}/{}", link.tenant_name, link.path)
+    let tree_prefix = if link.tenant_name.starts_with(MOUNT_DIRECTORY) { "" } else { "tenant:" };
+    format!("{tree_prefix}{}/{}", link.tenant_name, link.path)
 }
 
-impl From<EntryInfo> for EntryJson {
-    fn from(entry: EntryInfo) -> Self {
-        let inner = entry.path.strip_suffix('/').unwrap_or(&entry.path);
-        Self {
-            name: inner.rsplit('/').next().unwrap_or(inner).to_owned(),
-            kind: entry.kind,
-            size: entry.size,
-            etag: entry.content_hash.map(entity_tag),
-            modified: Moment::of(entry.modified_ms),
-            content_type: entry.content_type.filter(|t| is_specified(t)),
-            target: entry.link.as_deref().map(named),
-            path: entry.path,
-        }
-    }
-}
-
-impl EntryJson {
-    /// Prefixes the path with `front`, the tree prefix of the caller's path.
-    pub(crate) fn below(self, front: &str) -> Self {
-        Self { path: format!("{front}{}", self.path), ..self }
+/// Converts an entry, prepending `tree_prefix`, the tree prefix of the caller's path.
+pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
+    let trimmed = entry.path.strip_suffix('/').unwrap_or(&entry.path);
+    api::Entry {
+        name: trimmed.rsplit('/').next().unwrap_or(trimmed).to_owned(),
+        path: format!("{tree_prefix}{}", entry.path),
+        kind: entry.kind,
+        size: entry.size,
+        etag: entry.content_hash.map(entity_tag),
+        modified: api::Timestamp::from_unix_ms(entry.modified_ms),
+        content_type: entry.content_type.filter(|t| is_specified(t)),
+        target: entry.link.as_deref().map(link_path),
     }
 }
 
@@ -103,8 +77,8 @@ fn is_specified(content_type: &str) -> bool {
 
 /// Adds the resolved path if a link was followed.
 pub(crate) fn link_header(entry: &EntryInfo, headers: &mut HeaderMap) {
-    let place = entry.link.as_ref().map(|link| utf8_percent_encode(&named(link), ESCAPED).to_string());
-    if let Some(value) = place.and_then(|place| HeaderValue::try_from(place).ok()) {
+    let path = entry.link.as_ref().map(|link| utf8_percent_encode(&link_path(link), ESCAPED).to_string());
+    if let Some(value) = path.and_then(|path| HeaderValue::try_from(path).ok()) {
         headers.insert(LINK_HEADER, value);
     }
 }
@@ -120,9 +94,9 @@ pub(crate) fn validators(hash: Option<ContentHash>, modified_ms: u64, headers: &
 }
 
 /// Adds the ETag of the chunks as sent, if there is one.
-pub(crate) fn sent_tag(hash: Option<ContentHash>, headers: &mut HeaderMap) {
+pub(crate) fn sent_etag_header(hash: Option<ContentHash>, headers: &mut HeaderMap) {
     if let Some(value) = hash.and_then(etag_value) {
-        headers.insert(SENT_TAG_HEADER, value);
+        headers.insert(SENT_ETAG_HEADER, value);
     }
 }
 
@@ -152,9 +126,10 @@ fn etag_value(hash: ContentHash) -> Option<HeaderValue> {
 mod tests {
     use super::*;
     use hay_common::ids::EntryId;
+    use hay_common::model::EntryKind;
 
     #[test]
-    fn names_are_last_segments() {
+    fn entry_name_is_last_segment() {
         for (path, name) in [("a", "a"), ("a/b", "b"), ("a/b/", "b"), ("", "")] {
             let entry = EntryInfo {
                 id: EntryId::from_random(1),
@@ -169,7 +144,7 @@ mod tests {
                 chunk_count: 1,
                 link: None,
             };
-            let json = serde_json::to_value(EntryJson::from(entry)).unwrap();
+            let json = serde_json::to_value(entry_json(entry, "")).unwrap();
             assert_eq!(json["name"], name);
             assert_eq!(json["path"], path);
             assert_eq!(json["type"], "file");

@@ -4,32 +4,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_api as api;
 use hay_client::filer::{ChangeKind, Changes, ChangesPage, Since, TreeChange};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_WAIT_STEP, LIST_PAGE_MAX};
+use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_POLL_INTERVAL, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
 use http::StatusCode;
 use http::request::Parts;
-use schemars::JsonSchema;
-use serde::Serialize;
 
-use super::table::{LIMIT, Operation, Parameter, Who, run};
+use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
 use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::limits::CHANGES_WAIT_MAX;
-use crate::reply::moment::Moment;
-use crate::reply::{self, Refusal, Reply};
+use crate::reply::{self, HttpError, Reply};
 use crate::request::conditions::entity_tag;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/changes", "listChanges", Who::Tenant)
-            .to(run!(call => changes(call.app, call.caller, &call.ask.head)))
-            .answers::<ChangesPageJson>(200)
-            .about("Returns a tree's change feed in commit order.")
+        Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Tenant)
+            .handler(handler!(call => changes(call.app, call.caller, &call.request.head)))
+            .json_response::<api::ChangePage>(200)
+            .summary("Returns a tree's change feed in commit order.")
             .query([
                 Parameter::text(
                     "after",
@@ -45,78 +43,54 @@ pub(super) fn calls() -> Vec<Operation> {
                 ),
                 LIMIT,
             ])
-            .fails([ErrorCode::ChangesGone, ErrorCode::Overloaded]),
+            .errors([ErrorCode::ChangesGone, ErrorCode::Overloaded]),
     ]
 }
 
-#[derive(Serialize, JsonSchema)]
-struct ChangesPageJson {
-    changes: Vec<ChangeJson>,
-    /// Pass this as `after` to continue.
-    next: String,
-    more: bool,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct ChangeJson {
-    change: &'static str,
-    #[serde(rename = "type")]
-    kind: EntryKind,
-    path: String,
-    from: Option<String>,
-    id: String,
-    size: Option<u64>,
-    etag: Option<String>,
-    time: Moment,
-    /// Pass this as `after` to resume after this change.
-    cursor: String,
-}
-
-impl ChangeJson {
-    fn of(change: TreeChange, front: &str) -> Self {
-        let below = |path: String| format!("{front}{path}");
-        Self {
-            change: match change.kind {
-                ChangeKind::Created => "created",
-                ChangeKind::Replaced => "replaced",
-                ChangeKind::Removed => "removed",
-                ChangeKind::Renamed => "renamed",
-            },
-            kind: match change.kind {
-                _ if change.path.ends_with('/') => EntryKind::Directory,
-                _ if change.is_mount => EntryKind::Mount,
-                // A created or renamed file always has a content hash. For removals, files and links look the
-                // same.
-                ChangeKind::Created | ChangeKind::Renamed if change.file.is_none() => EntryKind::Symlink,
-                _ => EntryKind::File,
-            },
-            from: change.from.map(below),
-            id: change.id.to_string(),
-            size: change.file.map(|(_, size)| size),
-            etag: change.file.map(|(hash, _)| entity_tag(hash)),
-            time: Moment::of(change.ms),
-            cursor: hex::encode(&change.cursor),
-            path: below(change.path),
+fn change_event_json(change: TreeChange, tree_prefix: &str) -> api::ChangeEvent {
+    let prefixed = |path: String| format!("{tree_prefix}{path}");
+    api::ChangeEvent {
+        change: match change.kind {
+            ChangeKind::Created => "created",
+            ChangeKind::Replaced => "replaced",
+            ChangeKind::Removed => "removed",
+            ChangeKind::Renamed => "renamed",
         }
+        .to_owned(),
+        kind: match change.kind {
+            _ if change.path.ends_with('/') => EntryKind::Directory,
+            _ if change.is_mount => EntryKind::Mount,
+            // A created or renamed file always has a content hash. For removals, files and links look the
+            // same.
+            ChangeKind::Created | ChangeKind::Renamed if change.file.is_none() => EntryKind::Symlink,
+            _ => EntryKind::File,
+        },
+        from: change.from.map(prefixed),
+        id: change.id.to_string(),
+        size: change.file.map(|(_, size)| size),
+        etag: change.file.map(|(hash, _)| entity_tag(hash)),
+        time: api::Timestamp::from_unix_ms(change.ms),
+        cursor: hex::encode(&change.cursor),
+        path: prefixed(change.path),
     }
 }
 
-pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, Refusal> {
+pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, HttpError> {
     let query = Query::parse(head.uri.query())?;
-    let prefix = TreePath::of_json(query.text("prefix").unwrap_or(""))?;
+    let prefix = TreePath::parse_unencoded(query.text("prefix").unwrap_or(""))?;
     let (prefix, caller) = tree::open(app, caller, prefix).await?;
     let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let wait = query.number("wait", CHANGES_WAIT_MAX.as_secs() as usize)?;
-    let wanted = Changes {
+    let feed_query = Changes {
         since: since(query.text("after").unwrap_or(""))?,
         prefix: prefix.as_str().to_owned(),
         limit: u32::try_from(limit).unwrap_or(u32::MAX),
         wait: Duration::from_secs(wait as u64),
     };
-    let page = next_page(app, &caller, wanted).await?;
-    let front = prefix.front();
-    let changes = page.changes.into_iter().map(|change| ChangeJson::of(change, &front)).collect();
-    let page = ChangesPageJson { changes, next: hex::encode(&page.next), more: page.more };
+    let page = next_page(app, &caller, feed_query).await?;
+    let tree_prefix = prefix.tree_prefix();
+    let changes = page.changes.into_iter().map(|change| change_event_json(change, &tree_prefix)).collect();
+    let page = api::ChangePage { changes, next: hex::encode(&page.next), more: page.more };
     Ok(reply::json(StatusCode::OK, &page))
 }
 
@@ -128,7 +102,7 @@ pub(crate) fn since(after: &str) -> Result<Since, Failure> {
         cursor => match hex::decode(cursor) {
             Ok(cursor) if cursor.len() == CHANGE_CURSOR_BYTES => Ok(Since::Cursor(Bytes::from(cursor))),
             _ => {
-                let hint = "`after` takes `next` or a `cursor` of an earlier answer, or `oldest`";
+                let hint = "`after` must be a `next` or `cursor` from an earlier response, or `oldest`";
                 Err(Failure::new(ErrorCode::InvalidArgument, hint))
             }
         },
@@ -140,21 +114,24 @@ pub(crate) fn since(after: &str) -> Result<Since, Failure> {
 pub(crate) async fn next_page(
     app: &App,
     caller: &Authenticated,
-    mut wanted: Changes,
+    mut feed_query: Changes,
 ) -> Result<ChangesPage, Failure> {
-    let until = app.deps.clock.monotonic() + wanted.wait;
-    let _place = match wanted.wait.is_zero() {
+    let deadline = app.deps.clock.monotonic() + feed_query.wait;
+    let _permits = match feed_query.wait.is_zero() {
         true => None,
-        false => Some((app.place(&app.portions.watchers, caller).await?, App::enter(&app.watchers)?)),
+        false => Some((
+            app.acquire_share(&app.fair_limits.watchers, caller).await?,
+            crate::fair_share::try_acquire(&app.watchers)?,
+        )),
     };
     loop {
-        let left = until.saturating_sub(app.deps.clock.monotonic());
-        let ask = Changes { wait: left.min(CHANGES_WAIT_STEP), ..wanted.clone() };
-        let page = app.deps.filer.changes(token(caller), ask).await?;
+        let remaining = deadline.saturating_sub(app.deps.clock.monotonic());
+        let request = Changes { wait: remaining.min(CHANGES_POLL_INTERVAL), ..feed_query.clone() };
+        let page = app.deps.filer.changes(token(caller), request).await?;
         // During shutdown, return early so that the client resumes from its cursor on another gateway.
-        if !page.changes.is_empty() || left.is_zero() || app.is_stopping() {
+        if !page.changes.is_empty() || remaining.is_zero() || app.is_stopping() {
             return Ok(page);
         }
-        wanted.since = Since::Cursor(page.next);
+        feed_query.since = Since::Cursor(page.next);
     }
 }

@@ -2,100 +2,71 @@
 
 use std::sync::Arc;
 
+use hay_api as api;
 use hay_client::filer::{Change, ChunkedDirectory};
-use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::table::{Operation, Parameter, Who, run};
-use super::{Ask, tree};
+use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::reply::moment::Moment;
-use crate::reply::{self, Refusal, Reply};
+use crate::reply::{self, HttpError, Reply};
 use crate::request::json;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/chunking", "getChunking", Who::Tenant)
-            .to(run!(call => show(call.app, call.caller, call.query())))
-            .answers::<HowCutJson>(200)
-            .about("Returns the effective chunking policy at a path, and all such policies in its tree.")
+        Operation::get("/api/nfs/chunking", "getChunking", AccessLevel::Tenant)
+            .handler(handler!(call => show(call.app, call.caller, call.query())))
+            .json_response::<api::EffectiveChunking>(200)
+            .summary("Returns the effective chunking policy at a path, and all such policies in its tree.")
             .query([Parameter::text("path", "A file or directory. Default: the root.")]),
-        Operation::put("/api/nfs/chunking", "setChunking", Who::Administrator)
-            .to(run!(call => set(call.app, call.caller, call.ask)))
-            .takes::<NewChunking>()
-            .answers::<HowCutJson>(200)
-            .about("Sets the chunking policy for new writes below a directory.")
-            .fails([ErrorCode::NotFound, ErrorCode::TooLarge]),
+        Operation::put("/api/nfs/chunking", "setChunking", AccessLevel::Administrator)
+            .handler(handler!(call => set(call.app, call.caller, call.request)))
+            .json_body::<api::SetChunkingRequest>()
+            .json_response::<api::EffectiveChunking>(200)
+            .summary("Sets the chunking policy for new writes below a directory.")
+            .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
     ]
 }
 
-/// A directory's chunking policy.
-#[derive(Serialize, JsonSchema)]
-struct ChunkedDirectoryJson {
-    path: String,
-    chunking: Chunking,
-    since: Moment,
-}
-
-/// The effective chunking policy at a path.
-#[derive(Serialize, JsonSchema)]
-struct HowCutJson {
-    path: String,
-    chunking: Chunking,
-    /// The directory that sets the policy, or null if none does.
-    said_of: Option<String>,
-    /// Every chunking policy set in the tree.
-    directories: Vec<ChunkedDirectoryJson>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct NewChunking {
-    path: String,
-    /// The new policy, or null to inherit it from the parent directory.
-    chunking: Option<Chunking>,
-}
-
-async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, Refusal> {
+async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
-    let path = TreePath::of_json(query.text("path").unwrap_or_default())?;
-    let (path, caller) = tree::open_to_say(app, caller, path).await?;
-    told(app, &caller, &path).await
+    let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
+    let (path, caller) = tree::open_for_policy(app, caller, path).await?;
+    effective_policy(app, &caller, &path).await
 }
 
-async fn told(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, Refusal> {
+async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, HttpError> {
     let found = app.deps.filer.chunking(token(caller), path.as_str().to_owned()).await?;
-    let front = path.front();
+    let tree_prefix = path.tree_prefix();
     // Report paths with the caller's tree prefix.
-    let directory = |said: ChunkedDirectory| ChunkedDirectoryJson {
-        path: format!("/{front}{}", said.path),
-        chunking: said.chunking,
-        since: Moment::of(said.set_ms),
+    let directory = |policy: ChunkedDirectory| api::DirectoryChunking {
+        path: format!("/{tree_prefix}{}", policy.path),
+        chunking: policy.chunking,
+        since: api::Timestamp::from_unix_ms(policy.set_ms),
     };
-    let answer = HowCutJson {
-        path: format!("/{front}{}", path.as_str()),
+    let body = api::EffectiveChunking {
+        path: format!("/{tree_prefix}{}", path.as_str()),
         chunking: found.chunking,
-        said_of: found.said_of.map(|said_of| format!("/{front}{said_of}")),
+        set_on: found.said_of.map(|said_of| format!("/{tree_prefix}{said_of}")),
         directories: found.directories.into_iter().map(directory).collect(),
     };
-    Ok(reply::json(StatusCode::OK, &answer))
+    Ok(reply::json(StatusCode::OK, &body))
 }
 
-async fn set(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
+async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     let by = app.administrator(&caller).await?.principal;
-    let NewChunking { path, chunking } = json::read(ask.body).await?;
-    let (path, there) = tree::open_to_say(app, caller, TreePath::of_json(&path)?).await?;
+    let api::SetChunkingRequest { path, chunking } = json::read(request.body).await?;
+    let (path, target_caller) = tree::open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
-    let tenant = there.tree().unwrap_or(by.tenant);
-    tracing::info!(by = %by.id, %tenant, path = path.as_str(), ?chunking, "an administrator says how files are cut");
+    let tenant = target_caller.tree().unwrap_or(by.tenant);
+    let policy = chunking.map_or("inherit", |chunking| chunking.as_str());
+    tracing::info!(by = %by.id, %tenant, path = path.as_str(), policy, "chunking policy change requested");
     let change = Change::SetChunking { tenant, path: path.as_str().to_owned(), chunking };
     // The change is idempotent. The administrator makes it from its own tree, as for the encryption policy.
     app.deps.filer.administer(token(&caller), change, None).await?;
-    told(app, &there, &path).await
+    effective_policy(app, &target_caller, &path).await
 }

@@ -5,28 +5,28 @@ mod admin;
 mod archive;
 mod audit;
 mod backups;
-mod change;
 pub(crate) mod changes;
 mod chunking;
 mod chunks;
 mod compose;
+mod consistency;
 mod encryption;
-mod growing;
+pub(crate) mod health;
 mod identities;
+mod ietf;
+mod jobs;
 mod keys;
 mod links;
 mod list;
 mod namespaces;
-pub(crate) mod operations;
 mod page;
-mod partial;
-mod people;
+mod patch;
 mod permissions;
 mod put;
 mod read;
-mod records;
 mod remove;
 mod rename;
+mod sequential;
 mod shares;
 pub(crate) mod status;
 pub(crate) mod table;
@@ -36,7 +36,9 @@ pub(crate) mod tree;
 mod tus;
 mod uploads;
 mod usage;
+mod users;
 mod volumes;
+mod write_reply;
 
 use std::sync::{Arc, LazyLock};
 
@@ -45,95 +47,76 @@ use http::{Method, Request};
 use hyper::body::Incoming;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::app::{App, CallerPortions};
+use crate::app::{App, FairLimits};
 use crate::auth::Authenticated;
+use crate::fair_share::SharePermit;
 use crate::grpc;
 use crate::meters::RouteLabel;
-use crate::portions::Taken;
-use crate::reply::{Refusal, Reply};
+use crate::reply::{HttpError, Reply};
 use crate::request::envelope;
 use crate::request::unread::RequestBody;
-use crate::routes::table::{Call, Content, Found, Place, Run, Table};
-use crate::server::service::Receives;
-use crate::server::usage::InWork;
+use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Route, RouteMatch, Table};
+use crate::server::activity::InFlight;
+use crate::server::service::IsUpload;
 use hay_common::error::{ErrorCode, Failure};
 
 /// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels and the OpenAPI
 /// document derive from this table.
 ///
-/// To add an operation, add a row to `calls()` in its handler's module: method, path, operation ID, allowed
-/// callers and handler, followed by its description, request type and response types. `people.rs` has an
+/// To add an operation, add a row to `operations()` in its handler's module: method, path, operation ID, allowed
+/// callers and handler, followed by its description, request type and response types. `users.rs` has an
 /// example of each kind. A new module also needs a line here.
 pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     Table::new([
-        ("Files", read::calls()),
-        ("Files", put::calls()),
-        ("Uploads", uploads::calls()),
-        ("Uploads", tus::calls()),
-        ("Uploads", partial::calls()),
-        ("Files", remove::calls()),
-        ("Files", rename::calls()),
-        ("Files", compose::calls()),
-        ("Files", change::calls()),
-        ("Files", list::calls()),
-        ("Files", chunks::calls()),
-        ("Files", chunking::calls()),
-        ("Files", archive::calls()),
-        ("Files", changes::calls()),
-        ("The caller", admin::own_calls()),
-        ("Tenants and keys", tenants::calls()),
-        ("Tenants and keys", keys::calls()),
-        ("Users and groups", people::calls()),
-        ("Users and groups", identities::calls()),
-        ("Sharing", permissions::calls()),
-        ("Sharing", shares::calls()),
-        ("Sharing", links::calls()),
-        ("Sharing", namespaces::calls()),
-        ("Usage and charges", usage::calls()),
-        ("Encryption", encryption::calls()),
-        ("Audit log", audit::calls()),
-        ("Cluster", status::calls()),
-        ("Cluster", admin::calls()),
-        ("Cluster", volumes::calls()),
-        ("Tiers", tiers::calls()),
-        ("Cluster", records::calls()),
-        ("Cluster", backups::calls()),
-        ("Operations", operations::calls()),
-        ("The upload page", page::calls()),
+        ("Files", read::operations()),
+        ("Files", put::operations()),
+        ("Uploads", uploads::operations()),
+        ("Uploads", tus::operations()),
+        ("Uploads", ietf::operations()),
+        ("Files", remove::operations()),
+        ("Files", rename::operations()),
+        ("Files", compose::operations()),
+        ("Files", patch::operations()),
+        ("Files", list::operations()),
+        ("Files", chunks::operations()),
+        ("Files", chunking::operations()),
+        ("Files", archive::operations()),
+        ("Files", changes::operations()),
+        ("The caller", admin::caller_operations()),
+        ("Tenants and keys", tenants::operations()),
+        ("Tenants and keys", keys::operations()),
+        ("Users and groups", users::operations()),
+        ("Users and groups", identities::operations()),
+        ("Sharing", permissions::operations()),
+        ("Sharing", shares::operations()),
+        ("Sharing", links::operations()),
+        ("Sharing", namespaces::operations()),
+        ("Usage and charges", usage::operations()),
+        ("Encryption", encryption::operations()),
+        ("Audit log", audit::operations()),
+        ("Cluster", status::operations()),
+        ("Cluster", admin::operations()),
+        ("Cluster", volumes::operations()),
+        ("Cluster", jobs::operations()),
+        ("Tiers", tiers::operations()),
+        ("Cluster", consistency::operations()),
+        ("Cluster", backups::operations()),
+        ("Operations", health::operations()),
+        ("The upload page", page::operations()),
     ])
 });
 
 /// Returns the metrics label of a request, or `None` if its path matches no route.
 pub(crate) fn label(method: &Method, path: &str) -> Option<RouteLabel> {
     let found = TABLE.find(path)?;
-    Some(found.place.operation(method).map_or(RouteLabel::Refused, |operation| operation.label))
-}
-
-/// The Raft group whose membership is changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Group {
-    Masters,
-    Filers,
-}
-
-/// An HTTP request, split into head and body.
-pub(crate) struct Ask {
-    pub(crate) head: Parts,
-    pub(crate) body: RequestBody,
-}
-
-impl Ask {
-    /// Whether this is a HEAD request.
-    fn is_head(&self) -> bool {
-        self.head.method == Method::HEAD
-    }
+    Some(found.route.operation(method).map_or(RouteLabel::Refused, |operation| operation.label))
 }
 
 /// Handles any request. The first error determines the response. `permit` is the request's concurrency
 /// permit, held for as long as its body is in use.
 pub(crate) async fn answer(
     app: &Arc<App>,
-    in_work: &InWork,
+    in_flight: &InFlight,
     permit: Option<Arc<OwnedSemaphorePermit>>,
     request: Request<Incoming>,
 ) -> Reply {
@@ -144,88 +127,92 @@ pub(crate) async fn answer(
     let (body, unread) = RequestBody::new(body, &head);
     // These clones are cheap, because the URI shares its bytes.
     let (method, uri) = (head.method.clone(), head.uri.clone());
-    let mut ask = Ask { head, body };
-    let replied = match TABLE.find(uri.path()) {
-        Some(found) if found.place.is_open(app.config.metrics_open) => {
-            let Ask { head, body } = ask;
+    let mut request = HttpRequest { head, body };
+    let result = match TABLE.find(uri.path()) {
+        Some(found) if found.route.is_public(app.config.metrics_open) => {
+            let HttpRequest { head, body } = request;
             // Drop the body so that `unread` gets it back before checking how much is left.
             drop(body);
-            open(app, found.place, &head).await
+            dispatch_public(app, found.route, &head).await
         }
-        found => match known(app, &ask).await {
-            Ok((caller, portion)) => {
-                let portion = Arc::new(portion);
-                ask.body.keep((permit, Arc::clone(&portion)));
-                let answered = async {
-                    let mut reply = behind_the_door(app, caller, found, ask).await?;
-                    app.count_answer(&caller, &method, &mut reply).await?;
-                    reply.body_mut().keep_portion(portion);
-                    Ok::<_, Refusal>(reply)
+        found => match admit(app, &request).await {
+            Ok((caller, share_permit)) => {
+                let share_permit = Arc::new(share_permit);
+                request.body.keep((permit, Arc::clone(&share_permit)));
+                let handled = async {
+                    let mut reply = dispatch_authenticated(app, caller, found, request).await?;
+                    app.charge_response(&caller, &method, &mut reply).await?;
+                    reply.body_mut().hold_share_permit(share_permit);
+                    Ok::<_, HttpError>(reply)
                 };
-                answered.await.map_err(|refusal| refusal.reworded(|failure| caller.explained(failure)))
+                handled.await.map_err(|error| error.map_failure(|failure| caller.explain_failure(failure)))
             }
             Err(failure) => {
-                drop(ask);
+                drop(request);
                 Err(failure.into())
             }
         },
     };
-    let mut reply = replied.unwrap_or_else(Refusal::into_reply);
-    unread.settle(&mut reply, &app.tasks, in_work).await;
+    let mut reply = result.unwrap_or_else(HttpError::into_reply);
+    unread.settle(&mut reply, &app.tasks, in_flight).await;
     reply
 }
 
 /// Authenticates the caller and takes one of its per-tenant concurrency permits.
-async fn known(app: &App, ask: &Ask) -> Result<(Authenticated, Taken), Failure> {
-    let caller = app.authenticate(&ask.head.headers).await?;
-    let CallerPortions { requests, bodies, .. } = &app.portions;
-    let portions = if ask.head.extensions.get::<Receives>().is_some() { bodies } else { requests };
-    Ok((caller, app.place(portions, &caller).await?))
+async fn admit(app: &App, request: &HttpRequest) -> Result<(Authenticated, SharePermit), Failure> {
+    let caller = app.authenticate(&request.head.headers).await?;
+    let FairLimits { requests, bodies, .. } = &app.fair_limits;
+    let limit = if request.head.extensions.get::<IsUpload>().is_some() { bodies } else { requests };
+    Ok((caller, app.acquire_share(limit, &caller).await?))
 }
 
-async fn open(app: &Arc<App>, place: &'static Place, head: &Parts) -> Result<Reply, Refusal> {
-    match place.operation(&head.method).map(|operation| operation.run) {
-        Some(Some(Run::Open(run))) => run(app, &head.headers).await,
-        Some(_) => Err(Refusal::new(ErrorCode::Internal, "a guarded route was taken for an open one")),
-        None => Err(Refusal::method(&place.allow)),
+async fn dispatch_public(app: &Arc<App>, route: &'static Route, head: &Parts) -> Result<Reply, HttpError> {
+    match route.operation(&head.method).map(|operation| operation.handler) {
+        Some(Some(Handler::Public(handler))) => handler(app, &head.headers).await,
+        Some(_) => {
+            Err(HttpError::new(ErrorCode::Internal, "an authenticated route was dispatched as public"))
+        }
+        None => Err(HttpError::method(&route.allow)),
     }
 }
 
 /// Dispatches a request that carries a bearer token.
-pub(crate) async fn behind_the_door(
+pub(crate) async fn dispatch_authenticated(
     app: &Arc<App>,
     caller: Authenticated,
-    found: Option<Found<'static, '_>>,
-    ask: Ask,
-) -> Result<Reply, Refusal> {
-    let refusal = match found.map(|found| (found, found.place.operation(&ask.head.method))) {
-        Some((Found { names, .. }, Some(operation))) => {
-            let checked = match operation.takes {
-                Content::Bytes(_) => envelope::check(&ask.head.headers),
-                Content::Nothing | Content::Json(_) => Ok(()),
+    found: Option<RouteMatch<'static, '_>>,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    let error = match found.map(|found| (found, found.route.operation(&request.head.method))) {
+        Some((RouteMatch { params, .. }, Some(operation))) => {
+            let checked = match operation.body_type {
+                BodyType::Bytes(_) => envelope::check(&request.head.headers),
+                BodyType::Empty | BodyType::Json(_) => Ok(()),
             };
-            let answered = match checked.map(|()| operation.run) {
-                Err(refusal) => Err(refusal),
-                Ok(Some(Run::Guarded(run))) => run(Call { app, caller, names, ask }).await,
-                Ok(Some(Run::Open(run))) => {
-                    app.administrator(&caller).await?;
-                    run(app, &ask.head.headers).await
+            let outcome = match checked.map(|()| operation.handler) {
+                Err(error) => Err(error),
+                Ok(Some(Handler::Authenticated(handler))) => {
+                    handler(Call { app, caller, params, request }).await
                 }
-                Ok(None) => Err(Refusal::new(ErrorCode::Internal, "nothing answers this call")),
+                Ok(Some(Handler::Public(handler))) => {
+                    app.administrator(&caller).await?;
+                    handler(app, &request.head.headers).await
+                }
+                Ok(None) => Err(HttpError::new(ErrorCode::Internal, "this operation has no handler")),
             };
-            match answered {
-                Err(refusal) if refusal.is_about_the_request() => refusal,
-                answered => return answered,
+            match outcome {
+                Err(error) if error.is_request_error() => error,
+                outcome => return outcome,
             }
         }
-        Some((found, None)) => Refusal::method(&found.place.allow),
-        None => Refusal::new(ErrorCode::NotFound, "there is no such route: see docs/http-api.md"),
+        Some((found, None)) => HttpError::method(&found.route.allow),
+        None => HttpError::new(ErrorCode::NotFound, "no such route; see docs/http-api.md"),
     };
     // A caller with an invalid token gets only 401, and learns neither what exists nor what is wrong with the
     // request.
     match app.whoami(&caller).await {
-        Ok(_) => Err(refusal),
-        Err(failure) => Err(refusal.replaced_by(failure)),
+        Ok(_) => Err(error),
+        Err(failure) => Err(error.replaced_by(failure)),
     }
 }
 
@@ -236,15 +223,15 @@ mod tests {
     use super::*;
 
     /// Returns the ID of the matching operation and the values of its path parameters.
-    fn leads(request: &str) -> Option<(&'static str, &str, &str)> {
+    fn resolve(request: &str) -> Option<(&'static str, &str, &str)> {
         let (method, path) = request.split_once(' ').unwrap();
         let found = TABLE.find(path)?;
-        let operation = found.place.operation(&method.parse().unwrap());
-        Some((operation.map_or("405", |operation| operation.id), found.names.0, found.names.1))
+        let operation = found.route.operation(&method.parse().unwrap());
+        Some((operation.map_or("405", |operation| operation.id), found.params.0, found.params.1))
     }
 
     #[test]
-    fn paths_lead_where_they_should() {
+    fn paths_resolve_to_operations() {
         for (request, id, name) in [
             ("GET /api/nfs/files/a/b%20c", "readFile", "a/b%20c"),
             ("HEAD /api/nfs/files/a", "statFile", "a"),
@@ -262,7 +249,7 @@ mod tests {
             ("DELETE /api/nfs/tenants/a%2Fb", "deleteTenant", "a%2Fb"),
             ("PUT /api/nfs/tenants/quota/quota", "setQuota", "quota"),
         ] {
-            assert_eq!(leads(request), Some((id, name, "")), "{request}");
+            assert_eq!(resolve(request), Some((id, name, "")), "{request}");
         }
         for path in [
             "/",
@@ -278,31 +265,31 @@ mod tests {
             "/API/nfs/files/a",
             "/api/nfs/../../healthz",
         ] {
-            assert_eq!(leads(&format!("GET {path}")), None, "{path}");
+            assert_eq!(resolve(&format!("GET {path}")), None, "{path}");
         }
     }
 
     #[test]
-    fn every_row_is_reached_and_says_what_it_is() {
+    fn every_operation_is_reachable_and_described() {
         let mut ids = BTreeSet::new();
-        for operation in TABLE.places.iter().flat_map(|place| &place.operations) {
+        for operation in TABLE.routes.iter().flat_map(|route| &route.operations) {
             let path = operation.path.replace(['{', '}', '*'], "");
             let request = format!("{} {path}", operation.method);
-            assert_eq!(leads(&request).map(|(id, ..)| id), Some(operation.id), "{request}");
-            assert!(ids.insert(operation.id), "{}: the name stands twice", operation.id);
-            assert!(operation.about.ends_with('.'), "{}: it doesn't say what it is for", operation.id);
-            assert!(operation.run.is_some(), "{}: nothing answers", operation.id);
+            assert_eq!(resolve(&request).map(|(id, ..)| id), Some(operation.id), "{request}");
+            assert!(ids.insert(operation.id), "{}: duplicate operation ID", operation.id);
+            assert!(operation.summary.ends_with('.'), "{}: no summary", operation.id);
+            assert!(operation.handler.is_some(), "{}: no handler", operation.id);
         }
     }
 
     #[test]
-    fn only_health_and_the_page_are_open() {
-        let open = |metrics_open: bool| -> Vec<&str> {
-            let places = TABLE.places.iter().filter(|place| place.is_open(metrics_open));
-            places.flat_map(|place| &place.operations).map(|operation| operation.path).collect()
+    fn only_health_and_upload_page_are_public() {
+        let public_paths = |metrics_open: bool| -> Vec<&str> {
+            let routes = TABLE.routes.iter().filter(|route| route.is_public(metrics_open));
+            routes.flat_map(|route| &route.operations).map(|operation| operation.path).collect()
         };
         let page = ["/ui/upload", "/ui/upload.css", "/ui/upload.js", "/ui/tus.min.js"];
-        assert_eq!(open(false), [&["/healthz", "/readyz"][..], &page].concat());
-        assert_eq!(open(true), [&["/healthz", "/readyz", "/metrics"][..], &page].concat());
+        assert_eq!(public_paths(false), [&["/healthz", "/readyz"][..], &page].concat());
+        assert_eq!(public_paths(true), [&["/healthz", "/readyz", "/metrics"][..], &page].concat());
     }
 }

@@ -11,7 +11,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use sha2::{Digest, Sha256};
 
-use super::table::{OpenRun, Operation, Run, Who};
+use super::table::{AccessLevel, Handler, Operation, PublicHandler};
 use crate::meters::RouteLabel;
 use crate::reply::{self, Reply, ReplyBody};
 
@@ -36,7 +36,7 @@ static PAGE: LazyLock<File> =
     LazyLock::new(|| File::new(HTML, Bytes::from_static(include_bytes!("../../page/upload.html"))));
 static STYLE: LazyLock<File> =
     LazyLock::new(|| File::new(CSS, Bytes::from_static(include_bytes!("../../page/upload.css"))));
-static OURS: LazyLock<File> =
+static UPLOAD_SCRIPT: LazyLock<File> =
     LazyLock::new(|| File::new(SCRIPT, Bytes::from_static(include_bytes!("../../page/upload.js"))));
 static TUS: LazyLock<File> = LazyLock::new(|| {
     let licences = include_str!("../../page/third-party/tus-js-client/LICENSE");
@@ -45,30 +45,30 @@ static TUS: LazyLock<File> = LazyLock::new(|| {
     File::new(SCRIPT, Bytes::from(format!("/*!\n{licences}*/\n{script}\n")))
 });
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     vec![
         file("/ui/upload", "getUploadPage", "text/html", |_, headers| {
-            Box::pin(async { Ok(PAGE.answer(headers)) })
+            Box::pin(async { Ok(PAGE.respond(headers)) })
         })
-        .about("Returns the browser upload page."),
+        .summary("Returns the browser upload page."),
         file("/ui/upload.css", "getUploadStyle", "text/css", |_, headers| {
-            Box::pin(async { Ok(STYLE.answer(headers)) })
+            Box::pin(async { Ok(STYLE.respond(headers)) })
         })
-        .about("Returns the upload page's stylesheet."),
+        .summary("Returns the upload page's stylesheet."),
         file("/ui/upload.js", "getUploadScript", "text/javascript", |_, headers| {
-            Box::pin(async { Ok(OURS.answer(headers)) })
+            Box::pin(async { Ok(UPLOAD_SCRIPT.respond(headers)) })
         })
-        .about("Returns the upload page's script."),
+        .summary("Returns the upload page's script."),
         file("/ui/tus.min.js", "getTusScript", "text/javascript", |_, headers| {
-            Box::pin(async { Ok(TUS.answer(headers)) })
+            Box::pin(async { Ok(TUS.respond(headers)) })
         })
-        .about("Returns tus-js-client, which the upload page uses, with its licences."),
+        .summary("Returns tus-js-client, which the upload page uses, with its licences."),
     ]
 }
 
-fn file(path: &'static str, id: &'static str, media: &'static str, run: OpenRun) -> Operation {
-    let operation = Operation::get(path, id, Who::Open).to(Run::Open(run));
-    operation.gives_bytes(media, [200]).label(RouteLabel::Get)
+fn file(path: &'static str, id: &'static str, media: &'static str, run: PublicHandler) -> Operation {
+    let operation = Operation::get(path, id, AccessLevel::Public).handler(Handler::Public(run));
+    operation.binary_response(media, [200]).label(RouteLabel::Get)
 }
 
 /// A static file embedded in the binary.
@@ -86,12 +86,13 @@ impl File {
     }
 
     /// Returns the file, or 304 if `If-None-Match` contains its ETag.
-    fn answer(&self, asked: &HeaderMap) -> Reply {
-        let mut known = asked.get_all(IF_NONE_MATCH).iter().filter_map(|tags| tags.to_str().ok());
-        let mut reply = if known.any(|tags| tags.contains(&self.tag)) {
+    fn respond(&self, request_headers: &HeaderMap) -> Reply {
+        let mut client_tags =
+            request_headers.get_all(IF_NONE_MATCH).iter().filter_map(|tags| tags.to_str().ok());
+        let mut reply = if client_tags.any(|tags| tags.contains(&self.tag)) {
             reply::empty(StatusCode::NOT_MODIFIED)
         } else {
-            let mut reply = Response::new(ReplyBody::whole(self.bytes.clone()));
+            let mut reply = Response::new(ReplyBody::full(self.bytes.clone()));
             reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(self.media));
             reply
         };
@@ -109,22 +110,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_a_file_is_not_sent_it_again() {
+    fn matching_etag_returns_not_modified() {
         let file = File::new(CSS, Bytes::from_static(b"* {}"));
-        let asked = |tags: &str| {
+        let status_for = |tags: &str| {
             let headers = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::from_str(tags).unwrap())]);
-            let reply = file.answer(&headers);
+            let reply = file.respond(&headers);
             assert_eq!(reply.headers()[ETAG], file.tag.as_str());
             assert_eq!(reply.headers()[CONTENT_SECURITY_POLICY], POLICY);
             reply.status().as_u16()
         };
-        assert_eq!((asked("\"other\""), asked("*")), (200, 200));
+        assert_eq!((status_for("\"other\""), status_for("*")), (200, 200));
         // A compressing proxy makes the ETag weak.
-        assert_eq!((asked(&file.tag), asked(&format!("\"other\", W/{}", file.tag))), (304, 304));
+        assert_eq!((status_for(&file.tag), status_for(&format!("\"other\", W/{}", file.tag))), (304, 304));
     }
 
     #[test]
-    fn the_page_has_nothing_that_its_policy_forbids() {
+    fn page_complies_with_its_content_security_policy() {
         let page = std::str::from_utf8(&PAGE.bytes).unwrap();
         for forbidden in [" style=", " onclick=", " onload=", "<style", "http://", "https://"] {
             // An XML namespace URL is never fetched.
@@ -132,9 +133,9 @@ mod tests {
             assert!(!page.contains(forbidden), "{forbidden}");
         }
         let scripts = page.matches("<script").count();
-        assert_eq!(scripts, page.matches("></script>").count(), "no script stands in the page itself");
+        assert_eq!(scripts, page.matches("></script>").count(), "the page has an inline script");
         let linked = page.split("=\"/ui/").skip(1).filter_map(|rest| rest.split('"').next());
-        let served = calls();
+        let served = operations();
         for name in linked {
             let path = format!("/ui/{name}");
             assert!(served.iter().any(|call| call.path == path), "{path} is not served");

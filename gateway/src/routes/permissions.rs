@@ -2,76 +2,62 @@
 
 use std::sync::Arc;
 
+use hay_api as api;
 use hay_client::filer::{Granted, Grantee, Idempotency, Permit, PermitChange, WhichGrants};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::PrincipalId;
 use http::StatusCode;
 use http::request::Parts;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::table::{AFTER, Operation, Parameter, Who, run};
-use super::{Ask, people, tree};
+use super::table::{AFTER, AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::{tree, users};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::reply::moment::Moment;
-use crate::reply::{self, Refusal, Reply};
-use crate::request::idempotency::{self, Fingerprint};
+use crate::fingerprint::Fingerprint;
+use crate::reply::{self, HttpError, Reply};
+use crate::request::expiry::parse_expiry;
+use crate::request::idempotency;
 use crate::request::json;
-use crate::request::moment::moment;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     let path = Parameter::text("path", "A file or directory, or `/` for the whole tree.");
     let permission = Parameter::text("permission", "`viewer`, `editor` or `owner`.");
     let to = Parameter::text("to", "`everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.");
     let principal = Parameter::text("principal", "The ID of one key, user or group of the tenant in `to`.");
     vec![
-        Operation::get("/api/nfs/permissions", "listPermissions", Who::Owner)
-            .to(run!(call => list(call.app, call.caller, call.query())))
-            .answers::<GrantsPageJson>(200)
-            .about(
+        Operation::get("/api/nfs/permissions", "listPermissions", AccessLevel::Owner)
+            .handler(handler!(call => list(call.app, call.caller, call.query())))
+            .json_response::<api::GrantPage>(200)
+            .summary(
                 "Lists the grants on a path and its ancestors. Without `path`, lists all grants in the \
                  caller's tree.",
             )
             .query([path, AFTER]),
-        Operation::post("/api/nfs/permissions", "grantPermission", Who::Owner)
-            .to(run!(call => grant(call.app, call.caller, call.ask)))
-            .takes::<NewGrant>()
-            .answers::<MadeGrantJson>(201)
-            .about("Grants access to a file, or to a directory and all its contents.")
-            .once()
-            .fails([ErrorCode::TooLarge]),
-        Operation::delete("/api/nfs/permissions", "revokePermission", Who::Owner)
-            .to(run!(call => revoke(call.app, call.caller, &call.ask.head)))
-            .gives_nothing(204)
-            .about("Revokes a grant, or without `permission` all the grantee's grants on the path.")
+        Operation::post("/api/nfs/permissions", "grantPermission", AccessLevel::Owner)
+            .handler(handler!(call => grant(call.app, call.caller, call.request)))
+            .json_body::<api::GrantRequest>()
+            .json_response::<api::CreatedGrant>(201)
+            .summary("Grants access to a file, or to a directory and all its contents.")
+            .idempotent()
+            .errors([ErrorCode::TooLarge]),
+        Operation::delete("/api/nfs/permissions", "revokePermission", AccessLevel::Owner)
+            .handler(handler!(call => revoke(call.app, call.caller, &call.request.head)))
+            .empty_response(204)
+            .summary("Revokes a grant, or without `permission` all the grantee's grants on the path.")
             .query([path.required(), to.required(), principal, permission])
-            .once(),
-        Operation::get("/api/nfs/permissions/check", "checkPermission", Who::Viewer)
-            .to(run!(call => check(call.app, call.caller, call.query())))
-            .answers::<CheckedJson>(200)
-            .about("Checks a permission for the caller. Owners may check it for the subject given by `to`.")
+            .idempotent(),
+        Operation::get("/api/nfs/permissions/check", "checkPermission", AccessLevel::Viewer)
+            .handler(handler!(call => check(call.app, call.caller, call.query())))
+            .json_response::<api::PermissionCheck>(200)
+            .summary("Checks a permission for the caller. Owners may check it for the subject given by `to`.")
             .query([path.required(), permission.required(), to, principal]),
     ]
 }
 
 const EVERYBODY: &str = "everybody";
 const TENANT: &str = "tenant:";
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct NewGrant {
-    path: String,
-    permission: String,
-    /// The grantee: `everybody`, `user:NAME` or `group:NAME` in the tree's own tenant, or another tenant's
-    /// name or ID with an optional `tenant:` prefix.
-    to: String,
-    /// The ID of one key, user or group of the tenant in `to`.
-    principal: Option<String>,
-    expires_at: Option<String>,
-}
 
 fn invalid(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
@@ -81,7 +67,7 @@ fn invalid(text: impl Into<String>) -> Failure {
 /// prefix.
 fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     let principal = principal.filter(|id| !id.is_empty());
-    if let (Some(named), None) = (people::named(to), principal) {
+    if let (Some(named), None) = (users::parse_principal(to), principal) {
         return Ok(Grantee::Named(named));
     }
     let name = to.strip_prefix(TENANT).unwrap_or(to);
@@ -91,73 +77,83 @@ fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
         (Some(tenant), None) => Ok(Grantee::Tenant(tenant.to_owned())),
         (Some(tenant), Some(id)) => {
             let principal: PrincipalId = id.parse().map_err(|_| {
-                invalid(format!("{id:?} is no principal: GET /api/nfs/whoami tells whoever has the key"))
+                invalid(format!(
+                    "{id:?} is not a principal ID; the key's holder can get it from GET /api/nfs/whoami"
+                ))
             })?;
             Ok(Grantee::Key(tenant.to_owned(), principal))
         }
-        (None, _) => Err(invalid("`to` is a tenant's name, or \"everybody\" without a principal")),
+        (None, _) => Err(invalid("`to` must be a tenant's name, or \"everybody\" without a principal")),
     }
 }
 
-pub(super) async fn grant(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
+pub(super) async fn grant(
+    app: &Arc<App>,
+    caller: Authenticated,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    let once = idempotency::key(&ask.head.headers)?;
-    let NewGrant { path, permission, to, principal, expires_at } = json::read(ask.body).await?;
+    let idempotency_key = idempotency::key(&request.head.headers)?;
+    let api::GrantRequest { path, permission, to, principal, expires_at } = json::read(request.body).await?;
     if principal.as_deref() == Some("") {
-        return Err(invalid("`principal` names nobody: leave it out to let in the whole tenant").into());
+        return Err(invalid("`principal` is empty; omit it to grant access to the whole tenant").into());
     }
     let grantee = grantee(&to, principal.as_deref())?;
-    let expires_ms = expires_at.as_deref().map(moment).transpose()?;
-    let (path, caller) = tree::open_to_grant(app, caller, TreePath::of_json(&path)?).await?;
-    let print = print("grant", &caller, &path, &[&permission, &to, principal.as_deref().unwrap_or("")]);
-    let fingerprint = print.with(&expires_ms.unwrap_or_default().to_be_bytes()).finish();
-    let shown = MadeGrantJson {
-        path: format!("{}{}", path.front(), path.as_str()),
+    let expires_ms = expires_at.as_deref().map(parse_expiry).transpose()?;
+    let (path, caller) = tree::open_for_grant(app, caller, TreePath::parse_unencoded(&path)?).await?;
+    let fingerprint =
+        fingerprint("grant", &caller, &path, &[&permission, &to, principal.as_deref().unwrap_or("")]);
+    let fingerprint = fingerprint.with(&expires_ms.unwrap_or_default().to_be_bytes()).finish();
+    let format_principal = api::CreatedGrant {
+        path: format!("{}{}", path.tree_prefix(), path.as_str()),
         permission: permission.clone(),
         to,
         principal,
-        expires_at: expires_ms.map(Moment::of),
+        expires_at: expires_ms.map(api::Timestamp::from_unix_ms),
     };
     let permit = Permit {
         path: path.as_str().to_owned(),
         to: grantee,
         change: PermitChange::Grant(permission, expires_ms),
-        idempotency: once.map(|key| Idempotency { key, fingerprint }),
+        idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
     app.deps.filer.permit(token(&caller), permit).await?;
-    Ok(reply::json(StatusCode::CREATED, &shown))
+    Ok(reply::json(StatusCode::CREATED, &format_principal))
 }
 
 /// Revokes the grant given by the query. Without `permission`, revokes all the grantee's permissions on the
 /// path.
-pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, Refusal> {
+pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    let once = idempotency::key(&head.headers)?;
+    let idempotency_key = idempotency::key(&head.headers)?;
     let query = Query::parse(head.uri.query())?;
-    let to = query.required("to", "say `to` whom it was granted: a tenant's name or everybody")?;
+    let to = query
+        .required("to", "the parameter `to` is required: the grantee, such as tenant:NAME or everybody")?;
     let principal = query.text("principal");
     let grantee = grantee(to, principal)?;
     let permission = query.text("permission").filter(|name| !name.is_empty());
-    let (path, caller) = tree::open_to_grant(app, caller, path_of(&query)?).await?;
+    let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
     let parts = [permission.unwrap_or(""), to, principal.unwrap_or("")];
-    let fingerprint = print("revoke", &caller, &path, &parts).finish();
+    let fingerprint = fingerprint("revoke", &caller, &path, &parts).finish();
     let permit = Permit {
         path: path.as_str().to_owned(),
         to: grantee,
         change: PermitChange::Revoke(permission.map(str::to_owned)),
-        idempotency: once.map(|key| Idempotency { key, fingerprint }),
+        idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
     app.deps.filer.permit(token(&caller), permit).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-fn print(what: &str, caller: &Authenticated, path: &TreePath, parts: &[&str]) -> Fingerprint {
-    let print = Fingerprint::of(what).in_tree(caller.tree()).with(path.as_str().as_bytes());
-    parts.iter().fold(print, |print, part| print.with(part.as_bytes()))
+fn fingerprint(action: &str, caller: &Authenticated, path: &TreePath, parts: &[&str]) -> Fingerprint {
+    let fingerprint = Fingerprint::new(action).in_tree(caller.tree()).with(path.as_str().as_bytes());
+    parts.iter().fold(fingerprint, |fingerprint, part| fingerprint.with(part.as_bytes()))
 }
 
-fn path_of(query: &Query) -> Result<TreePath, Failure> {
-    TreePath::of_json(query.required("path", "say which `path`; / is the whole tree")?)
+fn required_path(query: &Query) -> Result<TreePath, Failure> {
+    TreePath::parse_unencoded(
+        query.required("path", "the parameter `path` is required; use / for the whole tree")?,
+    )
 }
 
 /// Lists the grants on `path` and its ancestors. Without `path`, pages through all grants in the tree.
@@ -165,80 +161,42 @@ pub(super) async fn list(
     app: &Arc<App>,
     caller: Authenticated,
     query: Option<&str>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let query = Query::parse(query)?;
-    let (which, front, caller) = match query.text("path") {
+    let (which, tree_prefix, caller) = match query.text("path") {
         Some(_) => {
-            let (path, caller) = tree::open_to_grant(app, caller, path_of(&query)?).await?;
-            (WhichGrants::At(path.as_str().to_owned()), path.front(), caller)
+            let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
+            (WhichGrants::At(path.as_str().to_owned()), path.tree_prefix(), caller)
         }
         None => {
             let after = hex::decode(query.text("after").unwrap_or_default())
-                .map_err(|_| invalid("`after` is `next` of the page before"))?;
+                .map_err(|_| invalid("`after` must be the `next` of the previous page"))?;
             (WhichGrants::All(after), String::new(), caller)
         }
     };
     let (grants, next) = app.deps.filer.grants(token(&caller), which).await?;
-    let permissions = grants.iter().map(|grant| GrantJson::of(grant, &front)).collect();
-    Ok(reply::json(StatusCode::OK, &GrantsPageJson { permissions, next: next.map(hex::encode) }))
+    let permissions = grants.iter().map(|grant| grant_json(grant, &tree_prefix)).collect();
+    Ok(reply::json(StatusCode::OK, &api::GrantPage { permissions, next: next.map(hex::encode) }))
 }
 
-/// A grant.
-#[derive(Serialize, JsonSchema)]
-struct GrantJson {
-    path: String,
-    /// `viewer`, `editor` or `owner`.
-    permission: String,
-    /// `everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.
-    to: String,
-    /// One key, user or group of the tenant in `to`, or null if the grant is not restricted to one.
-    principal: Option<PrincipalId>,
-    expires_at: Option<Moment>,
-    granted_at: Moment,
-    granted_by: PrincipalId,
-}
-
-impl GrantJson {
-    /// `front` is the tree prefix of the caller's path, if it had one.
-    fn of(grant: &Granted, front: &str) -> Self {
-        let (to, principal) = match &grant.to {
-            Grantee::Everybody => (EVERYBODY.to_owned(), None),
-            Grantee::Tenant(tenant) => (format!("{TENANT}{tenant}"), None),
-            Grantee::Key(tenant, principal) => (format!("{TENANT}{tenant}"), Some(*principal)),
-            Grantee::Named(who) => (people::shown(who), None),
-        };
-        Self {
-            path: format!("{front}{}", grant.path),
-            permission: grant.relation.clone(),
-            to,
-            principal,
-            expires_at: grant.expires_ms.map(Moment::of),
-            granted_at: Moment::of(grant.made_ms),
-            granted_by: grant.by,
-        }
+/// `tree_prefix` is the tree prefix of the caller's path, if it had one.
+fn grant_json(grant: &Granted, tree_prefix: &str) -> api::Grant {
+    let (to, principal) = match &grant.to {
+        Grantee::Everybody => (EVERYBODY.to_owned(), None),
+        Grantee::Tenant(tenant) => (format!("{TENANT}{tenant}"), None),
+        Grantee::Key(tenant, principal) => (format!("{TENANT}{tenant}"), Some(*principal)),
+        Grantee::Named(member) => (users::format_principal(member), None),
+    };
+    api::Grant {
+        path: format!("{tree_prefix}{}", grant.path),
+        permission: grant.relation.clone(),
+        to,
+        principal,
+        expires_at: grant.expires_ms.map(api::Timestamp::from_unix_ms),
+        granted_at: api::Timestamp::from_unix_ms(grant.made_ms),
+        granted_by: grant.by,
     }
-}
-
-#[derive(Serialize, JsonSchema)]
-struct GrantsPageJson {
-    permissions: Vec<GrantJson>,
-    next: Option<String>,
-}
-
-/// A new grant, with the fields as they were requested.
-#[derive(Serialize, JsonSchema)]
-struct MadeGrantJson {
-    path: String,
-    permission: String,
-    to: String,
-    principal: Option<String>,
-    expires_at: Option<Moment>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct CheckedJson {
-    allowed: bool,
 }
 
 /// Checks whether the caller, or the subject given by `to`, has `permission` on `path`.
@@ -246,14 +204,15 @@ pub(super) async fn check(
     app: &Arc<App>,
     caller: Authenticated,
     query: Option<&str>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let query = Query::parse(query)?;
-    let permission = query.required("permission", "say which `permission`: owner, editor or viewer")?;
+    let permission =
+        query.required("permission", "the parameter `permission` is required: owner, editor or viewer")?;
     let other = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
-    let (path, caller) = tree::open(app, caller, path_of(&query)?).await?;
+    let (path, caller) = tree::open(app, caller, required_path(&query)?).await?;
     let allowed = app.deps.filer.check_permission(token(&caller), path.as_str(), permission, other).await?;
-    Ok(reply::json(StatusCode::OK, &CheckedJson { allowed }))
+    Ok(reply::json(StatusCode::OK, &api::PermissionCheck { allowed }))
 }
 
 #[cfg(test)]
@@ -263,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_is_read_or_refused() {
+    fn grantee_is_parsed_or_rejected() {
         let id = PrincipalId::from_random(7);
         let acme = || "acme".to_owned();
         for (to, principal, expected) in [

@@ -5,24 +5,25 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use hay_common::error::ErrorCode;
 use hay_common::limits::LIST_PAGE_MAX;
+use http::request::Parts;
 use http::{HeaderMap, Method};
 use matchit::Router;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use super::Ask;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::meters::RouteLabel;
-use crate::reply::{Refusal, Reply};
+use crate::reply::{HttpError, Reply};
+use crate::request::unread::RequestBody;
 
 /// Who may call an operation, leaving aside grants on individual entries. docs/users.md defines the roles,
 /// and the test `matrix_every_call_answers_everybody_as_its_row_says` checks each one's responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum AccessLevel {
     /// Any client, without a token.
-    Open,
+    Public,
     /// Any caller with a valid token.
-    Anybody,
+    Authenticated,
     /// Callers who may read the path.
     Viewer,
     /// Callers who may modify the path.
@@ -39,12 +40,12 @@ pub(crate) enum Who {
     Administrator,
 }
 
-impl Who {
+impl AccessLevel {
     /// The value of `x-haystore-access` in the OpenAPI document.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Open => "open",
-            Self::Anybody => "anybody",
+            Self::Public => "open",
+            Self::Authenticated => "anybody",
             Self::Viewer => "viewer",
             Self::Editor => "editor",
             Self::Owner => "owner",
@@ -58,7 +59,7 @@ impl Who {
 
 /// The type of a parameter's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum ParameterType {
     Text,
     Flag,
     /// An integer in this inclusive range.
@@ -69,26 +70,26 @@ pub(crate) enum Takes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
-    pub(crate) takes: Takes,
-    pub(crate) about: &'static str,
+    pub(crate) value_type: ParameterType,
+    pub(crate) description: &'static str,
     pub(crate) is_required: bool,
 }
 
 impl Parameter {
-    pub(crate) const fn text(name: &'static str, about: &'static str) -> Self {
-        Self { name, takes: Takes::Text, about, is_required: false }
+    pub(crate) const fn text(name: &'static str, description: &'static str) -> Self {
+        Self { name, value_type: ParameterType::Text, description, is_required: false }
     }
 
-    pub(crate) const fn flag(name: &'static str, about: &'static str) -> Self {
-        Self { name, takes: Takes::Flag, about, is_required: false }
+    pub(crate) const fn flag(name: &'static str, description: &'static str) -> Self {
+        Self { name, value_type: ParameterType::Flag, description, is_required: false }
     }
 
     pub(crate) const fn number(
         name: &'static str,
-        (least, most): (usize, usize),
-        about: &'static str,
+        (min, max): (usize, usize),
+        description: &'static str,
     ) -> Self {
-        Self { name, takes: Takes::Number(least, most), about, is_required: false }
+        Self { name, value_type: ParameterType::Number(min, max), description, is_required: false }
     }
 
     /// Marks the parameter as required.
@@ -107,19 +108,31 @@ pub(crate) const TENANT: Parameter = Parameter::text(
 );
 pub(crate) const DRY_RUN: Parameter =
     Parameter::flag("dry_run", "Reports the planned action without performing it.");
-pub(crate) const ONCE: Parameter = Parameter::text(
+pub(crate) const IDEMPOTENCY_KEY: Parameter = Parameter::text(
     "Idempotency-Key",
     "A request repeated with the same key takes effect once and returns the first response.",
 );
 
 /// The type of a request or response body.
 #[derive(Clone, Copy)]
-pub(crate) enum Content {
-    Nothing,
+pub(crate) enum BodyType {
+    Empty,
     /// JSON, with the function that generates its schema.
     Json(fn(&mut SchemaGenerator) -> Schema),
     /// Raw bytes of this media type.
     Bytes(&'static str),
+}
+
+/// An HTTP request, split into head and body.
+pub(crate) struct HttpRequest {
+    pub(crate) head: Parts,
+    pub(crate) body: RequestBody,
+}
+
+impl HttpRequest {
+    pub(crate) fn is_head(&self) -> bool {
+        self.head.method == Method::HEAD
+    }
 }
 
 /// The arguments of a handler.
@@ -127,38 +140,38 @@ pub(crate) struct Call<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) caller: Authenticated,
     /// Values of the path parameters, still percent-encoded.
-    pub(crate) names: (&'a str, &'a str),
-    pub(crate) ask: Ask,
+    pub(crate) params: (&'a str, &'a str),
+    pub(crate) request: HttpRequest,
 }
 
 impl Call<'_> {
     pub(crate) fn query(&self) -> Option<&str> {
-        self.ask.head.uri.query()
+        self.request.head.uri.query()
     }
 }
 
 /// The future that a handler returns.
-pub(crate) type Answering<'a> = BoxFuture<'a, Result<Reply, Refusal>>;
+pub(crate) type HandlerFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 /// A handler that needs no token and sees only the request headers.
-pub(crate) type OpenRun = for<'a> fn(&'a Arc<App>, &'a HeaderMap) -> Answering<'a>;
+pub(crate) type PublicHandler = for<'a> fn(&'a Arc<App>, &'a HeaderMap) -> HandlerFuture<'a>;
 
 /// An operation's handler.
 #[derive(Clone, Copy)]
-pub(crate) enum Run {
-    /// Needs no token. With [`Who::Administrator`], that applies only if the gateway is configured to allow
+pub(crate) enum Handler {
+    /// Needs no token. With [`AccessLevel::Administrator`], that applies only if the gateway is configured to allow
     /// it.
-    Open(OpenRun),
-    Guarded(for<'a> fn(Call<'a>) -> Answering<'a>),
+    Public(PublicHandler),
+    Authenticated(for<'a> fn(Call<'a>) -> HandlerFuture<'a>),
 }
 
-/// Wraps a handler for the table, as in `run!(call => users(call.app, &call.caller, call.query()))`.
-macro_rules! run {
-    ($call:ident => $answer:expr) => {
-        $crate::routes::table::Run::Guarded(|$call| Box::pin(async move { $answer.await }))
+/// Wraps a handler for the table, as in `handler!(call => users(call.app, &call.caller, call.query()))`.
+macro_rules! handler {
+    ($call:ident => $future:expr) => {
+        $crate::routes::table::Handler::Authenticated(|$call| Box::pin(async move { $future.await }))
     };
 }
-pub(crate) use run;
+pub(crate) use handler;
 
 /// One API operation: a row of the route table.
 pub(crate) struct Operation {
@@ -166,112 +179,110 @@ pub(crate) struct Operation {
     /// Path template. `{name}` matches one segment, and `{*path}` the rest of the path.
     pub(crate) path: &'static str,
     /// An undocumented alias of `path`.
-    also: Option<&'static str>,
+    alias: Option<&'static str>,
     /// The OpenAPI `operationId`.
     pub(crate) id: &'static str,
     /// The OpenAPI tag.
-    pub(crate) subject: &'static str,
-    pub(crate) about: &'static str,
-    pub(crate) who: Who,
+    pub(crate) tag: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) access: AccessLevel,
     pub(crate) query: Vec<Parameter>,
     pub(crate) headers: Vec<Parameter>,
-    pub(crate) takes: Content,
+    pub(crate) body_type: BodyType,
     /// Status and body of each successful response.
-    pub(crate) gives: Vec<(u16, Content)>,
+    pub(crate) responses: Vec<(u16, BodyType)>,
     /// Error codes beyond those common to all operations.
     pub(crate) codes: Vec<ErrorCode>,
     pub(crate) label: RouteLabel,
-    /// The handler.
-    pub(crate) run: Option<Run>,
+    pub(crate) handler: Option<Handler>,
 }
 
 impl Operation {
-    fn new(method: Method, path: &'static str, id: &'static str, who: Who) -> Self {
+    fn new(method: Method, path: &'static str, id: &'static str, access: AccessLevel) -> Self {
         Self {
             method,
             path,
-            also: None,
+            alias: None,
             id,
-            subject: "",
-            about: "",
-            who,
+            tag: "",
+            summary: "",
+            access,
             query: Vec::new(),
             headers: Vec::new(),
-            takes: Content::Nothing,
-            gives: Vec::new(),
+            body_type: BodyType::Empty,
+            responses: Vec::new(),
             codes: Vec::new(),
             label: RouteLabel::Admin,
-            run: None,
+            handler: None,
         }
     }
 
-    pub(crate) fn get(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::GET, path, id, who)
+    pub(crate) fn get(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::GET, path, id, access)
     }
 
-    pub(crate) fn head(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::HEAD, path, id, who)
+    pub(crate) fn head(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::HEAD, path, id, access)
     }
 
-    pub(crate) fn post(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::POST, path, id, who)
+    pub(crate) fn post(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::POST, path, id, access)
     }
 
-    pub(crate) fn put(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::PUT, path, id, who)
+    pub(crate) fn put(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::PUT, path, id, access)
     }
 
-    pub(crate) fn delete(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::DELETE, path, id, who)
+    pub(crate) fn delete(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::DELETE, path, id, access)
     }
 
-    pub(crate) fn patch(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::PATCH, path, id, who)
+    pub(crate) fn patch(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::PATCH, path, id, access)
     }
 
-    pub(crate) fn options(path: &'static str, id: &'static str, who: Who) -> Self {
-        Self::new(Method::OPTIONS, path, id, who)
+    pub(crate) fn options(path: &'static str, id: &'static str, access: AccessLevel) -> Self {
+        Self::new(Method::OPTIONS, path, id, access)
     }
 
-    /// Sets the handler.
-    pub(crate) fn to(self, run: Run) -> Self {
-        Self { run: Some(run), ..self }
+    pub(crate) fn handler(self, handler: Handler) -> Self {
+        Self { handler: Some(handler), ..self }
     }
 
     /// Sets the OpenAPI summary, a sentence or two.
-    pub(crate) fn about(self, about: &'static str) -> Self {
-        Self { about, ..self }
+    pub(crate) fn summary(self, summary: &'static str) -> Self {
+        Self { summary, ..self }
     }
 
     /// Declares a JSON request body of type `T`.
-    pub(crate) fn takes<T: JsonSchema>(self) -> Self {
-        Self { takes: Content::Json(SchemaGenerator::subschema_for::<T>), ..self }
+    pub(crate) fn json_body<T: JsonSchema>(self) -> Self {
+        Self { body_type: BodyType::Json(SchemaGenerator::subschema_for::<T>), ..self }
     }
 
     /// Declares a binary request body.
-    pub(crate) fn takes_bytes(self, media: &'static str) -> Self {
-        Self { takes: Content::Bytes(media), ..self }
+    pub(crate) fn binary_body(self, media: &'static str) -> Self {
+        Self { body_type: BodyType::Bytes(media), ..self }
     }
 
     /// Declares a JSON response of type `T`.
-    pub(crate) fn answers<T: JsonSchema>(mut self, status: u16) -> Self {
-        self.gives.push((status, Content::Json(SchemaGenerator::subschema_for::<T>)));
+    pub(crate) fn json_response<T: JsonSchema>(mut self, status: u16) -> Self {
+        self.responses.push((status, BodyType::Json(SchemaGenerator::subschema_for::<T>)));
         self
     }
 
     /// Declares a binary response for each status.
-    pub(crate) fn gives_bytes(
+    pub(crate) fn binary_response(
         mut self,
         media: &'static str,
         statuses: impl IntoIterator<Item = u16>,
     ) -> Self {
-        self.gives.extend(statuses.into_iter().map(|status| (status, Content::Bytes(media))));
+        self.responses.extend(statuses.into_iter().map(|status| (status, BodyType::Bytes(media))));
         self
     }
 
     /// Declares a response without a body.
-    pub(crate) fn gives_nothing(mut self, status: u16) -> Self {
-        self.gives.push((status, Content::Nothing));
+    pub(crate) fn empty_response(mut self, status: u16) -> Self {
+        self.responses.push((status, BodyType::Empty));
         self
     }
 
@@ -287,12 +298,12 @@ impl Operation {
     }
 
     /// Declares support for `Idempotency-Key`.
-    pub(crate) fn once(self) -> Self {
-        self.headers([ONCE]).fails([ErrorCode::IdempotencyConflict])
+    pub(crate) fn idempotent(self) -> Self {
+        self.headers([IDEMPOTENCY_KEY]).errors([ErrorCode::IdempotencyConflict])
     }
 
     /// Adds error codes beyond those common to all operations.
-    pub(crate) fn fails(mut self, codes: impl IntoIterator<Item = ErrorCode>) -> Self {
+    pub(crate) fn errors(mut self, codes: impl IntoIterator<Item = ErrorCode>) -> Self {
         self.codes.extend(codes);
         self
     }
@@ -303,31 +314,33 @@ impl Operation {
     }
 
     /// Sets an undocumented alias of the path.
-    pub(crate) fn also(self, path: &'static str) -> Self {
-        Self { also: Some(path), ..self }
+    pub(crate) fn alias(self, path: &'static str) -> Self {
+        Self { alias: Some(path), ..self }
     }
 }
 
 /// A route: all operations on one path.
-pub(crate) struct Place {
+pub(crate) struct Route {
     pub(crate) operations: Vec<Operation>,
     /// The value of the `Allow` header.
     pub(crate) allow: String,
 }
 
-impl Place {
+impl Route {
     /// Returns the operation for a method. HEAD falls back to GET.
     pub(crate) fn operation(&self, method: &Method) -> Option<&Operation> {
-        let of = |method: &Method| self.operations.iter().find(|operation| operation.method == *method);
-        of(method).or_else(|| of(&Method::GET).filter(|_| *method == Method::HEAD))
+        let for_method =
+            |method: &Method| self.operations.iter().find(|operation| operation.method == *method);
+        for_method(method).or_else(|| for_method(&Method::GET).filter(|_| *method == Method::HEAD))
     }
 
     /// Whether the route is served without a token.
-    pub(crate) fn is_open(&self, metrics_open: bool) -> bool {
-        let is_open = |operation: &Operation| {
-            matches!(operation.run, Some(Run::Open(_))) && (operation.who == Who::Open || metrics_open)
+    pub(crate) fn is_public(&self, metrics_open: bool) -> bool {
+        let is_public = |operation: &Operation| {
+            matches!(operation.handler, Some(Handler::Public(_)))
+                && (operation.access == AccessLevel::Public || metrics_open)
         };
-        self.operations.iter().any(is_open)
+        self.operations.iter().any(is_public)
     }
 
     fn methods(&self) -> String {
@@ -340,8 +353,8 @@ impl Place {
             Method::DELETE,
             Method::OPTIONS,
         ];
-        let known = all.iter().filter(|method| self.operation(method).is_some());
-        known.map(Method::as_str).collect::<Vec<_>>().join(", ")
+        let allowed = all.iter().filter(|method| self.operation(method).is_some());
+        allowed.map(Method::as_str).collect::<Vec<_>>().join(", ")
     }
 
     /// Returns all path patterns of this route. A `{*path}` route also matches the tree's root, with or
@@ -349,7 +362,7 @@ impl Place {
     fn paths(&self) -> Vec<String> {
         let mut paths = Vec::new();
         for operation in &self.operations {
-            paths.extend(operation.also.map(str::to_owned));
+            paths.extend(operation.alias.map(str::to_owned));
             paths.push(operation.path.to_owned());
             if let Some((directory, _)) = operation.path.split_once("/{*") {
                 paths.extend([directory.to_owned(), format!("{directory}/")]);
@@ -363,49 +376,50 @@ impl Place {
 
 /// A matched route and its path parameters.
 #[derive(Clone, Copy)]
-pub(crate) struct Found<'t, 'p> {
-    pub(crate) place: &'t Place,
-    /// See [`Call::names`].
-    pub(crate) names: (&'p str, &'p str),
+pub(crate) struct RouteMatch<'t, 'p> {
+    pub(crate) route: &'t Route,
+    /// See [`Call::params`].
+    pub(crate) params: (&'p str, &'p str),
 }
 
 /// All routes, and the router that matches paths to them.
 pub(crate) struct Table {
-    pub(crate) places: Vec<Place>,
-    /// Maps a path to an index in `places`.
+    pub(crate) routes: Vec<Route>,
+    /// Maps a path to an index in `routes`.
     router: Router<usize>,
 }
 
 impl Table {
     /// Builds the table from operations grouped by OpenAPI tag.
     pub(crate) fn new(rows: impl IntoIterator<Item = (&'static str, Vec<Operation>)>) -> Self {
-        let mut places: Vec<Place> = Vec::new();
-        for (subject, operations) in rows {
+        let mut routes: Vec<Route> = Vec::new();
+        for (tag, operations) in rows {
             for operation in operations {
-                let operation = Operation { subject, ..operation };
-                let same = |place: &&mut Place| place.operations.iter().any(|o| o.path == operation.path);
-                match places.iter_mut().find(same) {
-                    Some(place) => place.operations.push(operation),
-                    None => places.push(Place { operations: vec![operation], allow: String::new() }),
+                let operation = Operation { tag, ..operation };
+                let has_same_path =
+                    |route: &&mut Route| route.operations.iter().any(|o| o.path == operation.path);
+                match routes.iter_mut().find(has_same_path) {
+                    Some(route) => route.operations.push(operation),
+                    None => routes.push(Route { operations: vec![operation], allow: String::new() }),
                 }
             }
         }
         let mut router = Router::new();
-        for (index, place) in places.iter_mut().enumerate() {
-            place.allow = place.methods();
-            for path in place.paths() {
+        for (index, route) in routes.iter_mut().enumerate() {
+            route.allow = route.methods();
+            for path in route.paths() {
                 // Conflicts are caught by the test that every row is reachable.
                 let _ = router.insert(path, index);
             }
         }
-        Self { places, router }
+        Self { routes, router }
     }
 
     /// Matches a path that is still percent-encoded.
-    pub(crate) fn find<'p>(&self, path: &'p str) -> Option<Found<'_, 'p>> {
+    pub(crate) fn find<'p>(&self, path: &'p str) -> Option<RouteMatch<'_, 'p>> {
         let found = self.router.at(path).ok()?;
-        let mut names = found.params.iter().map(|(_, value)| value);
-        let names = (names.next().unwrap_or(""), names.next().unwrap_or(""));
-        Some(Found { place: self.places.get(*found.value)?, names })
+        let mut params = found.params.iter().map(|(_, value)| value);
+        let params = (params.next().unwrap_or(""), params.next().unwrap_or(""));
+        Some(RouteMatch { route: self.routes.get(*found.value)?, params })
     }
 }

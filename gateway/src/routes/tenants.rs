@@ -2,90 +2,89 @@
 
 use std::sync::Arc;
 
+use hay_api as api;
 use hay_client::filer::{Change, Idempotency, Quota, WhichTenants, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::{KEYS_PER_TENANT_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;
 use http::request::Parts;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::Ask;
-use super::table::{AFTER, DRY_RUN, LIMIT, Operation, Parameter, Who, run};
+use super::table::{AFTER, AccessLevel, DRY_RUN, HttpRequest, LIMIT, Operation, Parameter, handler};
 use super::tree::find_tenant;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::reply::tenant::TenantJson;
-use crate::reply::{self, Refusal, Reply};
-use crate::request::idempotency::{self, Fingerprint};
+use crate::fingerprint::Fingerprint;
+use crate::reply::tenant::tenant_json;
+use crate::reply::{self, HttpError, Reply};
+use crate::request::idempotency;
 use crate::request::query::Query;
 use crate::request::{json, path};
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     let changed = |path, id, run| {
-        Operation::post(path, id, Who::Administrator)
-            .to(run)
-            .answers::<TenantJson>(200)
-            .once()
-            .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed])
+        Operation::post(path, id, AccessLevel::Administrator)
+            .handler(run)
+            .json_response::<api::Tenant>(200)
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed])
     };
     vec![
-        Operation::get("/api/nfs/tenants", "listTenants", Who::Administrator)
-            .to(run!(call => list(call.app, &call.caller, call.query())))
-            .answers::<TenantsPageJson>(200)
-            .about("Lists tenants, sorted by name.")
+        Operation::get("/api/nfs/tenants", "listTenants", AccessLevel::Administrator)
+            .handler(handler!(call => list(call.app, &call.caller, call.query())))
+            .json_response::<api::TenantPage>(200)
+            .summary("Lists tenants, sorted by name.")
             .query([
                 AFTER,
                 LIMIT,
                 Parameter::flag("deleted", "Lists deleted tenants whose files are still being removed."),
             ]),
-        Operation::post("/api/nfs/tenants", "createTenant", Who::Administrator)
-            .to(run!(call => create(call.app, &call.caller, call.ask)))
-            .takes::<NewTenant>()
-            .answers::<TenantJson>(201)
-            .about("Creates a tenant.")
-            .once()
-            .fails([ErrorCode::AlreadyExists]),
-        Operation::get("/api/nfs/tenants/{tenant}", "getTenant", Who::Administrator)
-            .to(run!(call => show(call.app, &call.caller, call.names.0)))
-            .answers::<TenantJson>(200)
-            .about("Returns a tenant.")
-            .fails([ErrorCode::NotFound]),
-        Operation::delete("/api/nfs/tenants/{tenant}", "deleteTenant", Who::Administrator)
-            .to(run!(call => delete(call.app, &call.caller, call.names.0, &call.ask.head)))
-            .answers::<DeletedJson>(202)
-            .answers::<TenantJson>(200)
-            .about("Deletes a tenant. Its files are removed in the background.")
+        Operation::post("/api/nfs/tenants", "createTenant", AccessLevel::Administrator)
+            .handler(handler!(call => create(call.app, &call.caller, call.request)))
+            .json_body::<api::CreateTenantRequest>()
+            .json_response::<api::Tenant>(201)
+            .summary("Creates a tenant.")
+            .idempotent()
+            .errors([ErrorCode::AlreadyExists]),
+        Operation::get("/api/nfs/tenants/{tenant}", "getTenant", AccessLevel::Administrator)
+            .handler(handler!(call => show(call.app, &call.caller, call.params.0)))
+            .json_response::<api::Tenant>(200)
+            .summary("Returns a tenant.")
+            .errors([ErrorCode::NotFound]),
+        Operation::delete("/api/nfs/tenants/{tenant}", "deleteTenant", AccessLevel::Administrator)
+            .handler(handler!(call => delete(call.app, &call.caller, call.params.0, &call.request.head)))
+            .json_response::<api::DeletedTenant>(202)
+            .json_response::<api::Tenant>(200)
+            .summary("Deletes a tenant. Its files are removed in the background.")
             .query([DRY_RUN])
-            .once()
-            .fails([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
-        Operation::put("/api/nfs/tenants/{tenant}/quota", "setQuota", Who::Administrator)
-            .to(run!(call => set_quota(call.app, &call.caller, call.names.0, call.ask)))
-            .takes::<NewQuota>()
-            .answers::<TenantJson>(200)
-            .about("Replaces a tenant's quota. Omitted or null fields mean unlimited.")
-            .fails([ErrorCode::NotFound]),
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
+        Operation::put("/api/nfs/tenants/{tenant}/quota", "setQuota", AccessLevel::Administrator)
+            .handler(handler!(call => set_quota(call.app, &call.caller, call.params.0, call.request)))
+            .json_body::<api::SetQuotaRequest>()
+            .json_response::<api::Tenant>(200)
+            .summary("Replaces a tenant's quota. Omitted or null fields mean unlimited.")
+            .errors([ErrorCode::NotFound]),
         changed(
             "/api/nfs/tenants/{tenant}/suspend",
             "suspendTenant",
-            run!(call => change(call.app, &call.caller, (call.names.0, TenantChange::Suspend), call.ask)),
+            handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Suspend), call.request)),
         )
-        .about("Suspends a tenant. Its keys are rejected, and the files it shares are hidden."),
+        .summary("Suspends a tenant. Its keys are rejected, and the files it shares are hidden."),
         changed(
             "/api/nfs/tenants/{tenant}/resume",
             "resumeTenant",
-            run!(call => change(call.app, &call.caller, (call.names.0, TenantChange::Resume), call.ask)),
+            handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Resume), call.request)),
         )
-        .about("Resumes a suspended tenant."),
+        .summary("Resumes a suspended tenant."),
         changed(
             "/api/nfs/tenants/{tenant}/rename",
             "renameTenant",
-            run!(call => change(call.app, &call.caller, (call.names.0, TenantChange::Rename), call.ask)),
+            handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Rename), call.request)),
         )
-        .takes::<NewName>()
-        .about("Renames a tenant.")
-        .fails([ErrorCode::AlreadyExists]),
+        .json_body::<api::RenameTenantRequest>()
+        .summary("Renames a tenant.")
+        .errors([ErrorCode::AlreadyExists]),
     ]
 }
 
@@ -94,7 +93,7 @@ pub(super) async fn list(
     app: &Arc<App>,
     caller: &Authenticated,
     query: Option<&str>,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let which = match query.flag("deleted")? {
         true => WhichTenants::Deleted,
@@ -106,47 +105,33 @@ pub(super) async fn list(
     };
     let (tenants, more) = app.deps.filer.tenants(token(caller), which).await?;
     let next = tenants.last().filter(|_| more).map(|last| last.usage.name.clone());
-    let tenants = tenants.iter().map(TenantJson::from).collect();
-    Ok(reply::json(StatusCode::OK, &TenantsPageJson { tenants, next }))
+    let tenants = tenants.iter().map(tenant_json).collect();
+    Ok(reply::json(StatusCode::OK, &api::TenantPage { tenants, next }))
 }
 
-pub(super) async fn show(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, Refusal> {
+pub(super) async fn show(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, HttpError> {
     let tenant = find_tenant(app, caller, &path::decode(raw)?).await?;
-    Ok(reply::json(StatusCode::OK, &TenantJson::from(&tenant)))
+    Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
 }
 
-#[derive(Serialize, JsonSchema)]
-struct TenantsPageJson {
-    tenants: Vec<TenantJson>,
-    next: Option<String>,
-}
-
-/// A deleted tenant.
-#[derive(Serialize, JsonSchema)]
-struct DeletedJson {
-    id: TenantId,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct NewTenant {
-    name: String,
-}
-
-pub(super) async fn create(app: &Arc<App>, caller: &Authenticated, ask: Ask) -> Result<Reply, Refusal> {
+pub(super) async fn create(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
     let by = app.administrator(caller).await?.principal.id;
-    let key = idempotency::key(&ask.head.headers)?;
-    let NewTenant { name } = json::read(ask.body).await?;
+    let key = idempotency::key(&request.head.headers)?;
+    let api::CreateTenantRequest { name } = json::read(request.body).await?;
     let random = app.deps.random.as_ref();
     let tenant = TenantId::from_random(random.u128());
-    let print = Fingerprint::of("create tenant").with(name.as_bytes()).finish();
+    let fingerprint = Fingerprint::new("create tenant").with(name.as_bytes()).finish();
     let change =
         Change::CreateTenant { name: name.clone(), tenant, root: EntryId::from_random(random.u128()) };
-    tracing::info!(%by, name, "an administrator makes a tenant");
-    let once = key.map(|key| Idempotency { key, fingerprint: print });
-    app.deps.filer.administer(token(caller), change, once).await?;
-    let made = find_tenant(app, caller, &name).await?;
-    Ok(reply::json(StatusCode::CREATED, &TenantJson::from(&made)))
+    tracing::info!(%by, name, "tenant creation requested");
+    let idempotency_key = key.map(|key| Idempotency { key, fingerprint });
+    app.deps.filer.administer(token(caller), change, idempotency_key).await?;
+    let created = find_tenant(app, caller, &name).await?;
+    Ok(reply::json(StatusCode::CREATED, &tenant_json(&created)))
 }
 
 /// Deletes a tenant and all its data. `dry_run=true` only checks that this is possible, and returns the
@@ -156,7 +141,7 @@ pub(super) async fn delete(
     caller: &Authenticated,
     raw: &str,
     head: &Parts,
-) -> Result<Reply, Refusal> {
+) -> Result<Reply, HttpError> {
     let by = app.administrator(caller).await?.principal.id;
     let name = path::decode(raw)?;
     let dry_run = Query::parse(head.uri.query())?.flag("dry_run")?;
@@ -165,15 +150,15 @@ pub(super) async fn delete(
         let all = u32::try_from(KEYS_PER_TENANT_MAX).unwrap_or(u32::MAX);
         let keys = app.deps.filer.tenant_keys(token(caller), tenant.usage.tenant, String::new(), all).await?;
         if keys.0.iter().any(|key| key.administrator) {
-            let text = format!("tenant {name:?} has the key of an administrator: it can't be deleted");
-            return Err(Refusal::new(ErrorCode::PreconditionFailed, text));
+            let text = format!("tenant {name:?} cannot be deleted because it has an administrator key");
+            return Err(HttpError::new(ErrorCode::PreconditionFailed, text));
         }
-        return Ok(reply::json(StatusCode::OK, &TenantJson::from(&tenant)));
+        return Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)));
     }
-    let print = Fingerprint::of("delete tenant").with(name.as_bytes());
-    let tenant = change_named(app, caller, (&name, print), head, Change::DeleteTenant).await?;
-    tracing::info!(%by, name = %name, %tenant, "an administrator has deleted a tenant");
-    Ok(reply::json(StatusCode::ACCEPTED, &DeletedJson { id: tenant }))
+    let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
+    let tenant = change_named(app, caller, (&name, fingerprint), head, Change::DeleteTenant).await?;
+    tracing::info!(%by, name = %name, %tenant, "tenant deleted");
+    Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
 }
 
 /// A change to a tenant's status or name.
@@ -184,36 +169,32 @@ pub(crate) enum TenantChange {
     Rename,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct NewName {
-    name: String,
-}
-
 /// Suspends, resumes or renames a tenant.
 pub(super) async fn change(
     app: &Arc<App>,
     caller: &Authenticated,
     (raw, change): (&str, TenantChange),
-    ask: Ask,
-) -> Result<Reply, Refusal> {
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
     let by = app.administrator(caller).await?.principal.id;
     let name = path::decode(raw)?;
-    let (what, new) = match change {
+    let (action, new) = match change {
         TenantChange::Suspend => ("suspend tenant", String::new()),
         TenantChange::Resume => ("resume tenant", String::new()),
-        TenantChange::Rename => ("rename tenant", json::read::<NewName>(ask.body).await?.name),
+        TenantChange::Rename => {
+            ("rename tenant", json::read::<api::RenameTenantRequest>(request.body).await?.name)
+        }
     };
-    let print = Fingerprint::of(what).with(name.as_bytes()).with(new.as_bytes());
-    let wanted = |tenant| match change {
+    let fingerprint = Fingerprint::new(action).with(name.as_bytes()).with(new.as_bytes());
+    let build_change = |tenant| match change {
         TenantChange::Suspend => Change::SuspendTenant(tenant),
         TenantChange::Resume => Change::ResumeTenant(tenant),
         TenantChange::Rename => Change::RenameTenant { tenant, name: new },
     };
-    let tenant = change_named(app, caller, (&name, print), &ask.head, wanted).await?;
-    tracing::info!(%by, name = %name, %tenant, ?change, "an administrator has changed a tenant");
+    let tenant = change_named(app, caller, (&name, fingerprint), &request.head, build_change).await?;
+    tracing::info!(%by, name = %name, %tenant, action, "tenant changed");
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
-    Ok(reply::json(StatusCode::OK, &TenantJson::from(&tenant)))
+    Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
 }
 
 /// Applies a change to the named tenant and returns its ID. An idempotent retry gets the same ID, even if the
@@ -221,76 +202,68 @@ pub(super) async fn change(
 async fn change_named(
     app: &App,
     caller: &Authenticated,
-    (name, print): (&str, Fingerprint),
+    (name, fingerprint): (&str, Fingerprint),
     head: &Parts,
     change: impl FnOnce(TenantId) -> Change,
-) -> Result<TenantId, Refusal> {
+) -> Result<TenantId, HttpError> {
     // The fingerprint covers the name as given, because the name may refer to another tenant on a retry.
-    let once = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint: print.finish() });
-    let named = match name.parse() {
+    let idempotency_key =
+        idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
+    let resolved = match name.parse() {
         Ok(id) => Ok(id),
         Err(_) => find_tenant(app, caller, name).await.map(|tenant| tenant.usage.tenant),
     };
-    let tenant = match &named {
+    let tenant = match &resolved {
         Ok(tenant) => *tenant,
         // This may be a retry of the request that freed the name. The filer recognises it by its key, and the
         // random ID matches no tenant.
-        Err(missing) if missing.code == ErrorCode::NotFound && once.is_some() => {
+        Err(missing) if missing.code == ErrorCode::NotFound && idempotency_key.is_some() => {
             TenantId::from_random(app.deps.random.u128())
         }
         Err(failure) => return Err(failure.clone().into()),
     };
-    let changed = app.deps.filer.administer(token(caller), change(tenant), once).await;
-    let changed = changed.map_err(|failure| match named {
+    let changed = app.deps.filer.administer(token(caller), change(tenant), idempotency_key).await;
+    let changed = changed.map_err(|failure| match resolved {
         Err(missing) if failure.code == ErrorCode::NotFound => missing,
         _ => failure,
     })?;
     Ok(changed.and_then(|id| TenantId::from_slice(&id)).unwrap_or(tenant))
 }
 
-/// A quota. Omitted or null fields mean unlimited.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NewQuota {
-    hard_bytes: Option<u64>,
-    soft_bytes: Option<u64>,
-    hard_objects: Option<u64>,
-    soft_objects: Option<u64>,
-}
-
-impl From<NewQuota> for Quota {
-    fn from(quota: NewQuota) -> Self {
-        let NewQuota { hard_bytes, soft_bytes, hard_objects, soft_objects } = quota;
-        Self { hard_bytes, soft_bytes, hard_objects, soft_objects }
-    }
+/// Reads a quota from a request body.
+pub(super) async fn read_quota(request: HttpRequest) -> Result<Quota, HttpError> {
+    let api::SetQuotaRequest { hard_bytes, soft_bytes, hard_objects, soft_objects } =
+        json::read(request.body).await?;
+    Ok(Quota { hard_bytes, soft_bytes, hard_objects, soft_objects })
 }
 
 pub(super) async fn set_quota(
     app: &Arc<App>,
     caller: &Authenticated,
     raw: &str,
-    ask: Ask,
-) -> Result<Reply, Refusal> {
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
     let by = app.administrator(caller).await?.principal.id;
-    let quota: Quota = json::read::<NewQuota>(ask.body).await?.into();
+    let quota = read_quota(request).await?;
     let tenant = find_tenant(app, caller, &path::decode(raw)?).await?.usage.tenant;
-    tracing::info!(%by, %tenant, ?quota, "an administrator says what a tenant may use");
+    let Quota { hard_bytes, soft_bytes, hard_objects, soft_objects } = quota;
+    tracing::info!(%by, %tenant, hard_bytes, soft_bytes, hard_objects, soft_objects, "quota change requested");
     // Setting a quota is idempotent, so no key is needed.
     app.deps.filer.administer(token(caller), Change::SetQuota { tenant, quota }, None).await?;
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
-    Ok(reply::json(StatusCode::OK, &TenantJson::from(&tenant)))
+    Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
 }
 
 /// Returns the ID of the named tenant, or by default the caller's. The caller must be a manager (see
 /// [`App::manager`]); only administrators may name another tenant.
-pub(super) async fn managed(
+pub(super) async fn managed_tenant(
     app: &App,
     caller: &Authenticated,
-    who: &Whoami,
+    identity: &Whoami,
     name: Option<&str>,
 ) -> Result<TenantId, Failure> {
-    let own = who.principal.tenant;
-    match name.filter(|name| !name.is_empty() && *name != who.tenant_name && name.parse() != Ok(own)) {
+    let own = identity.principal.tenant;
+    match name.filter(|name| !name.is_empty() && *name != identity.tenant_name && name.parse() != Ok(own)) {
         None => Ok(own),
         Some(name) => Ok(find_tenant(app, caller, name).await?.usage.tenant),
     }

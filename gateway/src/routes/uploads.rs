@@ -1,46 +1,43 @@
 //! Resumable uploads in numbered chunks, which may arrive in any order and in parallel.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hay_api as api;
 use hay_client::filer::{
     Attributes, CameOfIt, FoundUpload, Idempotency, Intent, NewIds, NewUpload, PutFile, Upload,
 };
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, PrincipalId, UploadId};
+use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::{
-    CHUNK_BYTES_MAX, FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX, UPLOAD_LIFE_MAX,
-    UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN,
+    CHUNK_BYTES_MAX, FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX, UPLOAD_PIECE_BYTES_MAX,
+    UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
 };
 use hay_common::model::Chunk;
 use http::StatusCode;
 use hyper::body::Body;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::put::body_refused;
-use super::table::{AFTER, LIMIT, Operation, Parameter, Who, run};
-use super::{Ask, growing, tree};
+use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
+use super::write_reply::receive_error;
+use super::{sequential, tree};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::fingerprint::Fingerprint;
 use crate::ingest::body::BodyReader;
 use crate::ingest::chunk::Chunker;
-use crate::ingest::{apart, condition_print, write_condition};
-use crate::limits::{UPLOAD_LIFE, UPLOAD_RANGES_MAX};
+use crate::limits::{UPLOAD_RANGES_MAX, UPLOAD_TTL_DEFAULT};
 use crate::meters::RouteLabel;
-use crate::reply::entry::{EntryJson, sent_tag, validators};
-use crate::reply::moment::Moment;
-use crate::reply::{self, Refusal, Reply};
+use crate::reply::entry::{entry_json, sent_etag_header, validators};
+use crate::reply::{self, HttpError, Reply};
 use crate::request::attributes::metadata_pairs;
 use crate::request::conditions::{Conditions, entity_tag};
-use crate::request::idempotency::Fingerprint;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 use crate::request::{digest, idempotency, json};
 use crate::resumable::complete::Completed;
 use crate::resumable::ranges::received;
-use crate::resumable::{Note, Ongoing, begin, piece};
+use crate::resumable::{UploadHandle, UploadNote, begin, piece};
+use crate::tasks::run_detached;
 
 const CONDITIONS: [Parameter; 2] = [
     Parameter::text(
@@ -50,16 +47,16 @@ const CONDITIONS: [Parameter; 2] = [
     Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
 ];
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/upload/init", "beginUpload", Who::Editor)
-            .to(run!(call => init(call.app, call.caller, call.ask)))
-            .takes::<NewUploadJson>()
-            .answers::<BegunJson>(201)
-            .about("Starts an upload in numbered chunks, which may be sent in any order and in parallel.")
+        Operation::post("/api/nfs/upload/init", "beginUpload", AccessLevel::Editor)
+            .handler(handler!(call => init(call.app, call.caller, call.request)))
+            .json_body::<api::StartUploadRequest>()
+            .json_response::<api::StartedUpload>(201)
+            .summary("Starts an upload in numbered chunks, which may be sent in any order and in parallel.")
             .headers(CONDITIONS)
-            .once()
-            .fails([
+            .idempotent()
+            .errors([
                 ErrorCode::NotFound,
                 ErrorCode::IsDirectory,
                 ErrorCode::NotDirectory,
@@ -70,16 +67,16 @@ pub(super) fn calls() -> Vec<Operation> {
                 ErrorCode::LinkDangling,
                 ErrorCode::StorageFull,
             ]),
-        Operation::put("/api/nfs/upload/{id}/chunk/{number}", "writeChunk", Who::Editor)
-            .to(run!(call => chunk(call.app, call.caller, call.names, call.ask)))
-            .takes_bytes("application/octet-stream")
-            .gives_nothing(204)
-            .about("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
+        Operation::put("/api/nfs/upload/{id}/chunk/{number}", "writeChunk", AccessLevel::Editor)
+            .handler(handler!(call => chunk(call.app, call.caller, call.params, call.request)))
+            .binary_body("application/octet-stream")
+            .empty_response(204)
+            .summary("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
             .headers([
                 Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 that the chunk must have."),
                 Parameter::text("Content-Digest", "SHA-256 of the chunk in the form `sha-256=:BASE64:`."),
             ])
-            .fails([
+            .errors([
                 ErrorCode::NotFound,
                 ErrorCode::UploadConflict,
                 ErrorCode::DigestMismatch,
@@ -90,25 +87,25 @@ pub(super) fn calls() -> Vec<Operation> {
                 ErrorCode::StorageFull,
             ])
             .label(RouteLabel::Put),
-        Operation::get("/api/nfs/upload/{id}", "getUpload", Who::Editor)
-            .to(run!(call => show(call.app, call.caller, (call.names.0, call.query()))))
-            .answers::<UploadJson>(200)
-            .about("Returns an upload's progress and the chunks received.")
+        Operation::get("/api/nfs/upload/{id}", "getUpload", AccessLevel::Editor)
+            .handler(handler!(call => show(call.app, call.caller, (call.params.0, call.query()))))
+            .json_response::<api::Upload>(200)
+            .summary("Returns an upload's progress and the chunks received.")
             .query([Parameter::text("after", "The previous response's `next`, to list further ranges.")])
-            .fails([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/upload/{id}/chunks", "listChunks", Who::Editor)
-            .to(run!(call => chunks(call.app, call.caller, (call.names.0, call.query()))))
-            .answers::<ChunksPageJson>(200)
-            .about("Lists the received chunks in order, with their SHA-256.")
+            .errors([ErrorCode::NotFound]),
+        Operation::get("/api/nfs/upload/{id}/chunks", "listChunks", AccessLevel::Editor)
+            .handler(handler!(call => chunks(call.app, call.caller, (call.params.0, call.query()))))
+            .json_response::<api::UploadChunkPage>(200)
+            .summary("Lists the received chunks in order, with their SHA-256.")
             .query([AFTER, LIMIT])
-            .fails([ErrorCode::NotFound, ErrorCode::UploadConflict]),
-        Operation::post("/api/nfs/upload/{id}/complete", "completeUpload", Who::Editor)
-            .to(run!(call => finish(call.app, call.caller, (call.names.0, call.query()))))
-            .answers::<EntryJson>(200)
-            .answers::<EntryJson>(201)
-            .about("Completes an upload and publishes the file. A retry returns the same response.")
+            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
+        Operation::post("/api/nfs/upload/{id}/complete", "completeUpload", AccessLevel::Editor)
+            .handler(handler!(call => finish(call.app, call.caller, (call.params.0, call.query()))))
+            .json_response::<api::Entry>(200)
+            .json_response::<api::Entry>(201)
+            .summary("Completes an upload and publishes the file. A retry returns the same response.")
             .query([Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published.")])
-            .fails([
+            .errors([
                 ErrorCode::NotFound,
                 ErrorCode::UploadIncomplete,
                 ErrorCode::UploadConflict,
@@ -120,200 +117,138 @@ pub(super) fn calls() -> Vec<Operation> {
                 ErrorCode::IsLink,
                 ErrorCode::StorageFull,
             ]),
-        Operation::delete("/api/nfs/upload/{id}", "abortUpload", Who::Editor)
-            .to(run!(call => abort(call.app, call.caller, call.names.0)))
-            .gives_nothing(204)
-            .about("Aborts an upload and discards its chunks.")
-            .fails([ErrorCode::NotFound, ErrorCode::UploadConflict]),
-        Operation::get("/api/nfs/uploads", "listUploads", Who::Anybody)
-            .to(run!(call => list(call.app, call.caller, call.query())))
-            .answers::<UploadsPageJson>(200)
-            .about("Lists uploads in progress: the caller's own, or all uploads into a tree.")
+        Operation::delete("/api/nfs/upload/{id}", "abortUpload", AccessLevel::Editor)
+            .handler(handler!(call => abort(call.app, call.caller, call.params.0)))
+            .empty_response(204)
+            .summary("Aborts an upload and discards its chunks.")
+            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
+        Operation::get("/api/nfs/uploads", "listUploads", AccessLevel::Authenticated)
+            .handler(handler!(call => list(call.app, call.caller, call.query())))
+            .json_response::<api::UploadPage>(200)
+            .summary("Lists uploads in progress: the caller's own, or all uploads into a tree.")
             .query([
                 Parameter::flag("all", "Lists all callers' uploads into the tree (managers only)."),
                 Parameter::text("path", "Selects the tree that contains this path, such as `/tenant:NAME/`."),
                 AFTER,
                 LIMIT,
             ])
-            .fails([ErrorCode::NotFound]),
+            .errors([ErrorCode::NotFound]),
     ]
 }
 
-/// The parameters of a new upload.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct NewUploadJson {
-    path: String,
-    total_size: Option<u64>,
-    chunk_size: Option<u64>,
-    /// Hexadecimal SHA-256 of the whole file.
-    sha256: Option<String>,
-    content_type: Option<String>,
-    #[serde(default)]
-    metadata: BTreeMap<String, String>,
-    /// Seconds for which the upload is kept after it last received data.
-    ttl: Option<u64>,
-}
-
-/// A newly started upload.
-#[derive(Debug, Serialize, JsonSchema)]
-struct BegunJson {
-    upload_id: String,
-    chunk_count: Option<u64>,
-}
-
-/// The state of an upload.
-#[derive(Debug, Serialize, JsonSchema)]
-struct UploadJson {
-    upload_id: String,
-    path: String,
-    complete: bool,
-    /// The file's ETag, once the upload is complete.
-    etag: Option<String>,
-    total_size: Option<u64>,
-    chunk_size: Option<u64>,
-    chunk_count: Option<u64>,
-    received_bytes: u64,
-    /// The received chunks, as inclusive ranges of chunk numbers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    received: Option<Vec<(u64, u64)>>,
-    /// Present if there may be more ranges. Pass it as `after`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<u32>,
-    begun: Option<Moment>,
-    /// The principal that started the upload.
-    begun_by: Option<PrincipalId>,
-    expires_at: Option<Moment>,
-}
-
-#[derive(Debug, Serialize, JsonSchema)]
-struct UploadsPageJson {
-    uploads: Vec<UploadJson>,
-    next: Option<String>,
-}
-
-#[derive(Debug, Serialize, JsonSchema)]
-struct ChunkJson {
-    number: u64,
-    size: u64,
-    sha256: String,
-}
-
-#[derive(Debug, Serialize, JsonSchema)]
-struct ChunksPageJson {
-    chunks: Vec<ChunkJson>,
-    next: Option<u32>,
-}
-
-fn bad(text: impl Into<String>) -> Failure {
+fn invalid_argument(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
 }
 
-impl NewUploadJson {
-    /// Validates the chunk size and returns it in bytes.
-    fn piece_bytes(&self) -> Result<u32, Failure> {
-        let bytes = self.chunk_size.unwrap_or(CHUNK_BYTES_MAX as u64);
-        let known = UPLOAD_PIECE_BYTES_MIN as u64..=UPLOAD_PIECE_BYTES_MAX as u64;
-        u32::try_from(bytes).ok().filter(|_| known.contains(&bytes)).ok_or_else(|| {
-            bad(format!(
-                "`chunk_size` is between {UPLOAD_PIECE_BYTES_MIN} and {UPLOAD_PIECE_BYTES_MAX} bytes"
-            ))
-        })
-    }
+/// Validates the chunk size and returns it in bytes.
+fn chunk_size(params: &api::StartUploadRequest) -> Result<u32, Failure> {
+    let bytes = params.chunk_size.unwrap_or(CHUNK_BYTES_MAX as u64);
+    let allowed = UPLOAD_PIECE_BYTES_MIN as u64..=UPLOAD_PIECE_BYTES_MAX as u64;
+    u32::try_from(bytes).ok().filter(|_| allowed.contains(&bytes)).ok_or_else(|| {
+        invalid_argument(format!(
+            "`chunk_size` must be between {UPLOAD_PIECE_BYTES_MIN} and {UPLOAD_PIECE_BYTES_MAX} bytes"
+        ))
+    })
+}
 
-    fn digest(&self) -> Result<Option<[u8; 32]>, Failure> {
-        let parsed = self.sha256.as_deref().map(str::parse::<ContentHash>).transpose();
-        Ok(parsed.map_err(|_| bad("`sha256` takes 64 hexadecimal digits"))?.map(|hash| hash.0))
-    }
+fn expected_digest(params: &api::StartUploadRequest) -> Result<Option<[u8; 32]>, Failure> {
+    let parsed = params.sha256.as_deref().map(str::parse::<ContentHash>).transpose();
+    Ok(parsed.map_err(|_| invalid_argument("`sha256` must be 64 hexadecimal digits"))?.map(|hash| hash.0))
+}
 
-    fn life(&self) -> Result<Duration, Failure> {
-        let life = self.ttl.map_or(UPLOAD_LIFE, Duration::from_secs);
-        match life.is_zero() || life > UPLOAD_LIFE_MAX {
-            true => Err(bad(format!("`ttl` is between 1 and {} seconds", UPLOAD_LIFE_MAX.as_secs()))),
-            false => Ok(life),
+fn time_to_live(params: &api::StartUploadRequest) -> Result<Duration, Failure> {
+    let ttl = params.ttl.map_or(UPLOAD_TTL_DEFAULT, Duration::from_secs);
+    match ttl.is_zero() || ttl > UPLOAD_TTL_MAX {
+        true => {
+            Err(invalid_argument(format!("`ttl` must be between 1 and {} seconds", UPLOAD_TTL_MAX.as_secs())))
         }
+        false => Ok(ttl),
     }
 }
 
-async fn init(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
+async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    let (headers, once) = (&ask.head.headers, idempotency::key(&ask.head.headers)?);
+    let (headers, idempotency_key) = (&request.head.headers, idempotency::key(&request.head.headers)?);
     let conditions = Conditions::parse_for_write(headers)?;
-    if conditions.can_never_hold() {
-        return Err(Refusal::new(
-            ErrorCode::PreconditionFailed,
-            "If-Match names no ETag that a file can have",
+    if conditions.is_unsatisfiable() {
+        return Err(HttpError::new(ErrorCode::PreconditionFailed, "If-Match contains no valid ETag"));
+    }
+    let params: api::StartUploadRequest = json::read(request.body).await?;
+    let (piece_bytes, digest) = (chunk_size(&params)?, expected_digest(&params)?);
+    let (life, user_metadata) = (time_to_live(&params)?, metadata_pairs(&params.metadata)?);
+    if params.total_size.is_some_and(|size| size > FILE_BYTES_MAX) {
+        return Err(HttpError::new(
+            ErrorCode::TooLarge,
+            format!("`total_size` exceeds the limit of {FILE_BYTES_MAX} bytes per file"),
         ));
     }
-    let wanted: NewUploadJson = json::read(ask.body).await?;
-    let (piece_bytes, digest) = (wanted.piece_bytes()?, wanted.digest()?);
-    let (life, user_metadata) = (wanted.life()?, metadata_pairs(&wanted.metadata)?);
-    if wanted.total_size.is_some_and(|size| size > FILE_BYTES_MAX) {
-        return Err(Refusal::new(ErrorCode::TooLarge, format!("a file may have {FILE_BYTES_MAX} bytes")));
-    }
-    let (path, caller) = tree::open_for(app, caller, TreePath::of_json(&wanted.path)?, Intent::Write).await?;
+    let (path, caller) =
+        tree::open_for(app, caller, TreePath::parse_unencoded(&params.path)?, Intent::Write).await?;
     if path.is_directory() {
-        return Err(bad("a path that ends in a slash names a directory, which has no bytes").into());
+        return Err(
+            invalid_argument("cannot upload to a directory; remove the trailing slash from `path`").into()
+        );
     }
-    let condition = write_condition(&conditions);
-    let print = Fingerprint::of("begin upload").in_tree(caller.tree()).with(path.as_str().as_bytes());
-    let said = format!(
+    let condition = conditions.to_write_condition();
+    let fingerprint = Fingerprint::new("begin upload").in_tree(caller.tree()).with(path.as_str().as_bytes());
+    let options = format!(
         "{:?} {piece_bytes} {digest:?} {:?} {user_metadata:?}",
-        wanted.total_size, wanted.content_type
+        params.total_size, params.content_type
     );
-    let fingerprint = condition_print(print.with(said.as_bytes()), &condition).finish();
+    let fingerprint = fingerprint.with(options.as_bytes()).with_condition(&condition).finish();
     let random = app.deps.random.as_ref();
     let new = NewUpload {
         id: UploadId::from_random(random.u128()),
         put: PutFile {
             path: path.as_str().to_owned(),
             condition,
-            attributes: Attributes { content_type: wanted.content_type, user_metadata },
+            attributes: Attributes { content_type: params.content_type, user_metadata },
             ids: NewIds::draw(random),
-            idempotency: once.map(|key| Idempotency { key, fingerprint }),
+            idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
         },
-        size: wanted.total_size,
+        size: params.total_size,
         piece_bytes: Some(piece_bytes),
         digest,
-        note: Note { path: path.front() + path.as_str(), ..Note::default() }.to_text(),
+        note: UploadNote { path: path.tree_prefix() + path.as_str(), ..UploadNote::default() }.to_text(),
         life,
     };
-    let begun = begin(app, caller, new).await?;
-    let chunk_count = wanted.total_size.map(|size| size.div_ceil(u64::from(piece_bytes)));
-    Ok(reply::json(StatusCode::CREATED, &BegunJson { upload_id: begun.name(), chunk_count }))
+    let started = begin(app, caller, new).await?;
+    let chunk_count = params.total_size.map(|size| size.div_ceil(u64::from(piece_bytes)));
+    Ok(reply::json(StatusCode::CREATED, &api::StartedUpload { upload_id: started.name(), chunk_count }))
 }
 
 async fn chunk(
     app: &Arc<App>,
     caller: Authenticated,
     (name, number): (&str, &str),
-    ask: Ask,
-) -> Result<Reply, Refusal> {
-    let Ask { head, body } = ask;
-    let at = Ongoing::named(app, caller, name).await?;
-    let number: u64 = number.parse().map_err(|_| bad(format!("{number:?} is no number of a chunk")))?;
-    let digest = digest::announced(&head.headers)?;
-    let upload = at.open(app).await?;
-    let (offset, most) = piece::place_of(&upload, number)?;
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    let HttpRequest { head, body } = request;
+    let handle = UploadHandle::named(app, caller, name).await?;
+    let number: u64 =
+        number.parse().map_err(|_| invalid_argument(format!("{number:?} is not a valid chunk number")))?;
+    let digest = digest::declared(&head.headers)?;
+    let upload = handle.open(app).await?;
+    let (offset, max_bytes) = piece::piece_bounds(&upload, number)?;
     let length = body.size_hint().exact();
     if let Some(length) = length {
-        piece::check_length(&upload, (length, most))?;
+        piece::check_length(&upload, (length, max_bytes))?;
     }
     let reader = BodyReader::new(body, length, app.body_rules(head.version), app.deps.clock.clone());
     let chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
     let work = {
         let app = Arc::clone(app);
-        async move { piece::take(&app, (&at, &upload), (offset, most), digest, chunker).await }
+        async move { piece::store(&app, (&handle, &upload), (offset, max_bytes), digest, chunker).await }
     };
-    apart(app, work).await?.map_err(|failure| body_refused(app, failure))?;
+    run_detached(app, work).await?.map_err(|failure| receive_error(app, failure))?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// Describes an upload in progress, without its received ranges.
-fn told(at: &Ongoing, upload: &Upload) -> UploadJson {
-    UploadJson {
-        upload_id: at.name(),
-        path: Note::of(&upload.note).path,
+fn upload_json(handle: &UploadHandle, upload: &Upload) -> api::Upload {
+    api::Upload {
+        upload_id: handle.name(),
+        path: UploadNote::parse(&upload.note).path,
         complete: false,
         etag: None,
         total_size: upload.size,
@@ -322,9 +257,9 @@ fn told(at: &Ongoing, upload: &Upload) -> UploadJson {
         received_bytes: upload.seen.bytes,
         received: None,
         next: None,
-        begun: Some(Moment::of(upload.begun_ms)),
-        begun_by: Some(upload.begun_by),
-        expires_at: Some(Moment::of(upload.expires_ms)),
+        started_at: Some(api::Timestamp::from_unix_ms(upload.begun_ms)),
+        started_by: Some(upload.begun_by),
+        expires_at: Some(api::Timestamp::from_unix_ms(upload.expires_ms)),
     }
 }
 
@@ -332,18 +267,18 @@ async fn show(
     app: &Arc<App>,
     caller: Authenticated,
     (name, query): (&str, Option<&str>),
-) -> Result<Reply, Refusal> {
-    let at = Ongoing::named(app, caller, name).await?;
+) -> Result<Reply, HttpError> {
+    let handle = UploadHandle::named(app, caller, name).await?;
     let from = Query::parse(query)?.number("after", u32::MAX as usize)?;
-    let shown = match at.find(app).await? {
+    let body = match handle.find(app).await? {
         FoundUpload::Open(upload) => {
             let from = u32::try_from(from).unwrap_or(u32::MAX);
             let (ranges, next) = match upload.piece_bytes {
-                Some(_) => received(app, &at, &upload, from, UPLOAD_RANGES_MAX).await?,
+                Some(_) => received(app, &handle, &upload, from, UPLOAD_RANGES_MAX).await?,
                 None => (Vec::new(), None),
             };
             let received = upload.piece_bytes.map(|_| ranges);
-            UploadJson { received, next, ..told(&at, &upload) }
+            api::Upload { received, next, ..upload_json(&handle, &upload) }
         }
         FoundUpload::Done(came_of_it, note) => {
             let put = match came_of_it {
@@ -351,9 +286,9 @@ async fn show(
                 CameOfIt::Joined(_) => None,
             };
             let size = put.as_ref().map(|entry| entry.size);
-            UploadJson {
-                upload_id: at.name(),
-                path: Note::of(&note).path,
+            api::Upload {
+                upload_id: handle.name(),
+                path: UploadNote::parse(&note).path,
                 complete: true,
                 etag: put.and_then(|entry| entry.content_hash).map(entity_tag),
                 total_size: size,
@@ -362,53 +297,54 @@ async fn show(
                 received_bytes: size.unwrap_or_default(),
                 received: None,
                 next: None,
-                begun: None,
-                begun_by: None,
+                started_at: None,
+                started_by: None,
                 expires_at: None,
             }
         }
     };
-    Ok(reply::json(StatusCode::OK, &shown))
+    Ok(reply::json(StatusCode::OK, &body))
 }
 
 async fn chunks(
     app: &Arc<App>,
     caller: Authenticated,
     (name, query): (&str, Option<&str>),
-) -> Result<Reply, Refusal> {
-    let (at, query) = (Ongoing::named(app, caller, name).await?, Query::parse(query)?);
+) -> Result<Reply, HttpError> {
+    let (handle, query) = (UploadHandle::named(app, caller, name).await?, Query::parse(query)?);
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let from = u32::try_from(query.number("after", u32::MAX as usize)?).unwrap_or(u32::MAX);
-    let upload = at.open(app).await?;
+    let upload = handle.open(app).await?;
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from).filter(|b| *b <= CHUNK_BYTES_MAX as u64) else {
-        let text = format!("only chunks of up to {CHUNK_BYTES_MAX} bytes have a SHA-256 that is known");
-        return Err(Refusal::new(ErrorCode::UploadConflict, text));
+        let text =
+            format!("chunk hashes are available only if `chunk_size` is at most {CHUNK_BYTES_MAX} bytes");
+        return Err(HttpError::new(ErrorCode::UploadConflict, text));
     };
-    let page = app.deps.filer.upload_chunks(token(&at.caller), at.id, from, true).await?;
-    let places = page.runs.iter().flat_map(|run| {
+    let page = app.deps.filer.upload_chunks(token(&handle.caller), handle.id, from, true).await?;
+    let positions = page.runs.iter().flat_map(|run| {
         (0..run.chunks).map(move |nth| (run.first + nth, run.offset / piece_bytes + u64::from(nth)))
     });
-    let mut found = places.zip(page.chunks).peekable();
-    let json = |((_, number), chunk): (_, Chunk)| ChunkJson {
+    let mut found = positions.zip(page.chunks).peekable();
+    let json = |((_, number), chunk): (_, Chunk)| api::UploadChunk {
         number,
         size: u64::from(chunk.size),
         sha256: chunk.hash.to_string(),
     };
     let chunks = found.by_ref().take(limit).map(json).collect();
-    let next = found.peek().map(|((place, _), _)| *place).or(page.next);
-    Ok(reply::json(StatusCode::OK, &ChunksPageJson { chunks, next }))
+    let next = found.peek().map(|((position, _), _)| *position).or(page.next);
+    Ok(reply::json(StatusCode::OK, &api::UploadChunkPage { chunks, next }))
 }
 
 /// Builds the response for a completed upload. The entry has the path that the client requested.
-pub(super) fn done(Completed { put, sent }: Completed, path: String) -> Reply {
+pub(super) fn done(Completed { put, fixed_chunk_hash }: Completed, path: String) -> Reply {
     let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
     let (hash, modified_ms, mut entry) = (put.entry.content_hash, put.entry.modified_ms, put.entry);
     if !path.is_empty() {
         entry.path = path;
     }
-    let mut reply = reply::json(status, &EntryJson::from(entry));
+    let mut reply = reply::json(status, &entry_json(entry, ""));
     validators(hash, modified_ms, reply.headers_mut());
-    sent_tag(sent, reply.headers_mut());
+    sent_etag_header(sent, reply.headers_mut());
     reply
 }
 
@@ -416,46 +352,47 @@ async fn finish(
     app: &Arc<App>,
     caller: Authenticated,
     (name, query): (&str, Option<&str>),
-) -> Result<Reply, Refusal> {
-    let at = Ongoing::named(app, caller, name).await?;
+) -> Result<Reply, HttpError> {
+    let handle = UploadHandle::named(app, caller, name).await?;
     let query = Query::parse(query)?;
     let expected = query.text("etag").map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
-    let expected = expected.map_err(|_| bad("`etag` takes 64 hexadecimal digits"))?;
-    let note = match at.find(app).await? {
+    let expected = expected.map_err(|_| invalid_argument("`etag` must be 64 hexadecimal digits"))?;
+    let note = match handle.find(app).await? {
         FoundUpload::Open(upload) => upload.note,
         FoundUpload::Done(_, note) => note,
     };
-    Ok(done(growing::finish(app, at, expected).await?, Note::of(&note).path))
+    Ok(done(sequential::finish(app, handle, expected).await?, UploadNote::parse(&note).path))
 }
 
-async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, Refusal> {
-    let at = Ongoing::named(app, caller, name).await?;
-    at.abort(app).await?;
+async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
+    let handle = UploadHandle::named(app, caller, name).await?;
+    handle.abort(app).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, Refusal> {
+async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
     let after = query.text("after").filter(|after| !after.is_empty());
-    let after = after.map(|after| Ongoing::parse(caller, after)).transpose();
-    let not_next = || bad("`after` takes `next` of an earlier answer");
-    let (after, all) = (after.map_err(|_| not_next())?, query.flag("all")?);
+    let after = after.map(|after| UploadHandle::parse(caller, after)).transpose();
+    let invalid_cursor = || invalid_argument("`after` must be the `next` of the previous page");
+    let (after, all) = (after.map_err(|_| invalid_cursor())?, query.flag("all")?);
     let caller = match query.text("path") {
-        Some(path) => tree::open(app, caller, TreePath::of_json(path)?).await?.1,
+        Some(path) => tree::open(app, caller, TreePath::parse_unencoded(path)?).await?.1,
         None => caller,
     };
-    let (uploads, more) = if all {
+    let (uploads, has_more) = if all {
         let after =
-            after.map(|last| last.begun_by.map(|by| (by, last.id)).ok_or_else(not_next)).transpose()?;
+            after.map(|last| last.begun_by.map(|by| (by, last.id)).ok_or_else(invalid_cursor)).transpose()?;
         app.deps.filer.all_uploads(token(&caller), after, limit).await?
     } else {
         app.deps.filer.uploads(token(&caller), after.map(|last| last.id), limit).await?
     };
-    let at = |upload: &Upload| Ongoing { id: upload.id, caller, begun_by: all.then_some(upload.begun_by) };
-    let next = uploads.last().filter(|_| more).map(|last| at(last).name());
-    let uploads = uploads.iter().map(|upload| told(&at(upload), upload)).collect();
-    Ok(reply::json(StatusCode::OK, &UploadsPageJson { uploads, next }))
+    let handle =
+        |upload: &Upload| UploadHandle { id: upload.id, caller, begun_by: all.then_some(upload.begun_by) };
+    let next = uploads.last().filter(|_| has_more).map(|last| handle(last).name());
+    let uploads = uploads.iter().map(|upload| upload_json(&handle(upload), upload)).collect();
+    Ok(reply::json(StatusCode::OK, &api::UploadPage { uploads, next }))
 }
 
 #[cfg(test)]
@@ -464,25 +401,25 @@ mod tests {
 
     /// Uses the example request and response from the requirements.
     #[test]
-    fn the_calls_of_the_requirements_are_understood() {
+    fn requirements_examples_parse() {
         let init = r#"{"path": "/files/large-video.mp4", "total_size": 5368709120, "chunk_size": 8388608}"#;
-        let init: NewUploadJson = serde_json::from_str(init).unwrap();
-        assert_eq!((init.piece_bytes(), init.total_size), (Ok(8 << 20), Some(5 << 30)));
-        assert_eq!(TreePath::of_json(&init.path).unwrap().as_str(), "files/large-video.mp4");
-        let begun = BegunJson { upload_id: "abc123".into(), chunk_count: Some(640) };
+        let init: api::StartUploadRequest = serde_json::from_str(init).unwrap();
+        assert_eq!((chunk_size(&init), init.total_size), (Ok(8 << 20), Some(5 << 30)));
+        assert_eq!(TreePath::parse_unencoded(&init.path).unwrap().as_str(), "files/large-video.mp4");
+        let started = api::StartedUpload { upload_id: "abc123".into(), chunk_count: Some(640) };
         let expected = r#"{"upload_id":"abc123","chunk_count":640}"#;
-        assert_eq!(serde_json::to_string(&begun).unwrap(), expected);
+        assert_eq!(serde_json::to_string(&started).unwrap(), expected);
     }
 
     #[test]
-    fn what_an_upload_can_not_be_is_refused() {
-        let wanted = |more: &str| {
-            let wanted: NewUploadJson = serde_json::from_str(&format!(r#"{{"path":"a"{more}}}"#)).unwrap();
-            let all = wanted
-                .piece_bytes()
-                .and(wanted.digest())
-                .and(wanted.life())
-                .and(metadata_pairs(&wanted.metadata));
+    fn invalid_upload_options_are_rejected() {
+        let params = |has_more: &str| {
+            let params: api::StartUploadRequest =
+                serde_json::from_str(&format!(r#"{{"path":"a"{has_more}}}"#)).unwrap();
+            let all = chunk_size(&params)
+                .and(expected_digest(&params))
+                .and(time_to_live(&params))
+                .and(metadata_pairs(&params.metadata));
             all.map(drop).map_err(|failure| failure.code)
         };
         for good in [
@@ -491,9 +428,9 @@ mod tests {
             r#","chunk_size":67108864"#,
             r#","metadata":{"A":"1","b":"2"}"#,
         ] {
-            assert_eq!(wanted(good), Ok(()), "{good}");
+            assert_eq!(params(good), Ok(()), "{good}");
         }
-        for bad in [
+        for invalid_argument in [
             r#","chunk_size":0"#,
             r#","chunk_size":262143"#,
             r#","chunk_size":67108865"#,
@@ -503,15 +440,18 @@ mod tests {
             r#","ttl":18446744073709551615"#,
             r#","metadata":{"A":"1","a":"2"}"#,
         ] {
-            assert_eq!(wanted(bad), Err(ErrorCode::InvalidArgument), "{bad}");
+            assert_eq!(params(invalid_argument), Err(ErrorCode::InvalidArgument), "{invalid_argument}");
         }
-        for bad in [
+        for invalid_argument in [
             r#"{"path":"a","total_size":-1}"#,
             r#"{"path":"a","total_size":1e30}"#,
             r#"{"path":"a","x":1}"#,
             "{}",
         ] {
-            assert!(serde_json::from_str::<NewUploadJson>(bad).is_err(), "{bad}");
+            assert!(
+                serde_json::from_str::<api::StartUploadRequest>(invalid_argument).is_err(),
+                "{invalid_argument}"
+            );
         }
     }
 }

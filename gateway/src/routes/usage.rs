@@ -1,42 +1,38 @@
 //! Routes for usage reports, the charging policy, content references and contents exchanged through shares.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use hay_api as api;
 use hay_client::filer::{
     Change, ContentReport, Resolve, SharedContent, SharedContents, UsageDay, UsagePeriod, UsageReport,
 };
-use hay_common::charging::Charging;
 use hay_common::date::rfc3339;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, CopyId, TenantId, VolumeId};
+use hay_common::ids::{ContentHash, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::{Copy, CopyState, EntryKind, Location};
 use http::StatusCode;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::table::{AFTER, LIMIT, Operation, Parameter, TENANT, Who, run};
+use super::namespaces;
+use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tree::{self, find_tenant};
-use super::{Ask, namespaces};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::reply::moment::Moment;
-use crate::reply::{self, Refusal, Reply};
-use crate::request::moment::moment;
+use crate::reply::{self, HttpError, Reply};
+use crate::request::expiry::parse_expiry;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 use crate::request::{json, path};
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     let day = |name, about| Parameter::text(name, about);
     vec![
-        Operation::get("/api/nfs/usage/report", "getUsageReport", Who::Tenant)
-            .to(run!(call => report(call.app, &call.caller, call.query())))
-            .answers::<UsageReportJson>(200)
-            .gives_bytes("text/csv", [200])
-            .about("Returns a tenant's daily and total usage, as JSON or CSV.")
+        Operation::get("/api/nfs/usage/report", "getUsageReport", AccessLevel::Tenant)
+            .handler(handler!(call => report(call.app, &call.caller, call.query())))
+            .json_response::<api::UsageReport>(200)
+            .binary_response("text/csv", [200])
+            .summary("Returns a tenant's daily and total usage, as JSON or CSV.")
             .query([
                 TENANT,
                 day(
@@ -47,31 +43,31 @@ pub(super) fn calls() -> Vec<Operation> {
                 day("to", "The last day in UTC. Default: today."),
                 Parameter::text("format", "`json` (default) or `csv`."),
             ])
-            .fails([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/usage/charging", "getCharging", Who::Administrator)
-            .to(run!(call => charging(call.app, &call.caller)))
-            .answers::<HowChargedJson>(200)
-            .about("Returns the charging policy."),
-        Operation::put("/api/nfs/usage/charging", "setCharging", Who::Administrator)
-            .to(run!(call => set_charging(call.app, &call.caller, call.ask)))
-            .takes::<WantedCharging>()
-            .answers::<HowChargedJson>(200)
-            .about("Sets the charging policy. Setting the same policy again recalculates the charges."),
-        Operation::get("/api/nfs/usage/contents", "listContentsOfFile", Who::Administrator)
-            .to(run!(call => contents_of(call.app, call.caller, call.query())))
-            .answers::<FileContentsJson>(200)
-            .about("Lists a file's content hashes in order, one per chunk.")
+            .errors([ErrorCode::NotFound]),
+        Operation::get("/api/nfs/usage/charging", "getCharging", AccessLevel::Administrator)
+            .handler(handler!(call => charging(call.app, &call.caller)))
+            .json_response::<api::ChargingStatus>(200)
+            .summary("Returns the charging policy."),
+        Operation::put("/api/nfs/usage/charging", "setCharging", AccessLevel::Administrator)
+            .handler(handler!(call => set_charging(call.app, &call.caller, call.request)))
+            .json_body::<api::SetChargingRequest>()
+            .json_response::<api::ChargingStatus>(200)
+            .summary("Sets the charging policy. Setting the same policy again recalculates the charges."),
+        Operation::get("/api/nfs/usage/contents", "listContentsOfFile", AccessLevel::Administrator)
+            .handler(handler!(call => file_contents(call.app, call.caller, call.query())))
+            .json_response::<api::ContentHashPage>(200)
+            .summary("Lists a file's content hashes in order, one per chunk.")
             .query([Parameter::text("path", "Path of the file.").required(), AFTER])
-            .fails([ErrorCode::NotFound, ErrorCode::IsDirectory]),
-        Operation::get("/api/nfs/contents/{hash}", "getContent", Who::Administrator)
-            .to(run!(call => content(call.app, &call.caller, call.names.0)))
-            .answers::<ContentJson>(200)
-            .about("Returns a content's copies, and each tenant's references and charges for it.")
-            .fails([ErrorCode::NotFound, ErrorCode::TooLarge]),
-        Operation::get("/api/nfs/shares/contents", "listSharedContents", Who::TenantWriter)
-            .to(run!(call => shared(call.app, call.caller, call.query())))
-            .answers::<SharedContentsJson>(200)
-            .about("Lists the contents that a tenant has received or given through shares.")
+            .errors([ErrorCode::NotFound, ErrorCode::IsDirectory]),
+        Operation::get("/api/nfs/contents/{hash}", "getContent", AccessLevel::Administrator)
+            .handler(handler!(call => content(call.app, &call.caller, call.params.0)))
+            .json_response::<api::Content>(200)
+            .summary("Returns a content's copies, and each tenant's references and charges for it.")
+            .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
+        Operation::get("/api/nfs/shares/contents", "listSharedContents", AccessLevel::TenantWriter)
+            .handler(handler!(call => shared(call.app, call.caller, call.query())))
+            .json_response::<api::SharedContentPage>(200)
+            .summary("Lists the contents that a tenant has received or given through shares.")
             .query([
                 TENANT,
                 Parameter::flag("to_others", "Lists contents given to other tenants instead."),
@@ -79,62 +75,25 @@ pub(super) fn calls() -> Vec<Operation> {
                 AFTER,
                 LIMIT,
             ])
-            .fails([ErrorCode::NotFound]),
+            .errors([ErrorCode::NotFound]),
     ]
 }
 
-fn bad(text: impl Into<String>) -> Failure {
+fn invalid_argument(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
 }
 
 const MS_PER_HOUR: u128 = 3_600_000;
 
-/// Usage over a period, rounded down to integers.
-#[derive(Serialize, JsonSchema)]
-struct UsedJson {
-    stored_byte_hours: u128,
-    charged_byte_hours: u128,
-    /// Size of the tenant's files at the end of the period.
-    bytes: u64,
-    files: u64,
-    /// Bytes imported from other tenants.
-    shared_in_bytes: u64,
-    /// Bytes imported by other tenants.
-    shared_out_bytes: u64,
-}
-
-impl From<&UsageDay> for UsedJson {
-    fn from(day: &UsageDay) -> Self {
-        Self {
-            stored_byte_hours: day.stored_byte_ms / MS_PER_HOUR,
-            charged_byte_hours: day.charged_byte_ms / MS_PER_HOUR,
-            bytes: day.bytes,
-            files: day.files,
-            shared_in_bytes: day.shared_in_bytes,
-            shared_out_bytes: day.shared_out_bytes,
-        }
+fn period_usage_json(day: &UsageDay) -> api::PeriodUsage {
+    api::PeriodUsage {
+        stored_byte_hours: day.stored_byte_ms / MS_PER_HOUR,
+        charged_byte_hours: day.charged_byte_ms / MS_PER_HOUR,
+        bytes: day.bytes,
+        files: day.files,
+        shared_in_bytes: day.shared_in_bytes,
+        shared_out_bytes: day.shared_out_bytes,
     }
-}
-
-#[derive(Serialize, JsonSchema)]
-struct UsedDayJson {
-    day: String,
-    #[serde(flatten)]
-    used: UsedJson,
-}
-
-/// A tenant's usage report.
-#[derive(Serialize, JsonSchema)]
-struct UsageReportJson {
-    tenant: TenantId,
-    /// The tenant's name, or null if the tenant has been deleted and fully removed.
-    name: Option<String>,
-    charging: Charging,
-    from: String,
-    to: String,
-    days: Vec<UsedDayJson>,
-    /// The total over all days, summed before rounding.
-    total: UsedJson,
 }
 
 /// Formats the date of a timestamp, as in 2026-12-31.
@@ -146,8 +105,8 @@ fn date(ms: u64) -> String {
 fn day(text: &str) -> Result<u64, Failure> {
     match text.len() {
         // `moment` maps a date to the midnight that ends it.
-        10 => Ok(moment(text)?.saturating_sub(1)),
-        _ => Err(bad(format!("{text:?} is no day as in 2026-12-31"))),
+        10 => Ok(parse_expiry(text)?.saturating_sub(1)),
+        _ => Err(invalid_argument(format!("{text:?} is not a date such as 2026-12-31"))),
     }
 }
 
@@ -164,16 +123,16 @@ fn total(days: &[UsageDay]) -> UsageDay {
     }
 }
 
-fn report_json(report: &UsageReport, (from_ms, to_ms): (u64, u64)) -> UsageReportJson {
-    let day = |day: &UsageDay| UsedDayJson { day: date(day.begin_ms), used: day.into() };
-    UsageReportJson {
+fn usage_report_json(report: &UsageReport, (from_ms, to_ms): (u64, u64)) -> api::UsageReport {
+    let day = |day: &UsageDay| api::DailyUsage { day: date(day.begin_ms), usage: period_usage_json(day) };
+    api::UsageReport {
         tenant: report.tenant,
         name: report.name.clone(),
         charging: report.charging,
         from: date(from_ms),
         to: date(to_ms),
         days: report.days.iter().map(day).collect(),
-        total: (&total(&report.days)).into(),
+        total: period_usage_json(&total(&report.days)),
     }
 }
 
@@ -183,10 +142,10 @@ fn report_csv(report: &UsageReport) -> String {
     let head =
         "tenant,day,stored_byte_hours,charged_byte_hours,bytes,files,shared_in_bytes,shared_out_bytes\n";
     let mut table = head.to_owned();
-    let days = report.days.iter().map(|day| (date(day.begin_ms), UsedJson::from(day)));
-    for (day, used) in days.chain([("total".to_owned(), UsedJson::from(&total(&report.days)))]) {
-        let UsedJson { stored_byte_hours, charged_byte_hours, bytes, files, .. } = used;
-        let (shared_in, shared_out) = (used.shared_in_bytes, used.shared_out_bytes);
+    let days = report.days.iter().map(|day| (date(day.begin_ms), period_usage_json(day)));
+    for (day, usage) in days.chain([("total".to_owned(), period_usage_json(&total(&report.days)))]) {
+        let api::PeriodUsage { stored_byte_hours, charged_byte_hours, bytes, files, .. } = usage;
+        let (shared_in, shared_out) = (usage.shared_in_bytes, usage.shared_out_bytes);
         let numbers =
             format!("{stored_byte_hours},{charged_byte_hours},{bytes},{files},{shared_in},{shared_out}");
         // Writing to a `String` cannot fail.
@@ -195,7 +154,7 @@ fn report_csv(report: &UsageReport) -> String {
     table
 }
 
-async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Result<Reply, Refusal> {
+async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let given = |name| query.text(name).filter(|text| !text.is_empty());
     let to_ms = given("to").map_or_else(|| Ok(app.deps.clock.wall_ms()), day)?;
@@ -203,128 +162,86 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
         Some(text) => day(text)?,
         None => day(&format!("{}01", date(to_ms).get(..8).unwrap_or_default()))?,
     };
-    let as_table = match given("format") {
+    let as_csv = match given("format") {
         None | Some("json") => false,
         Some("csv") => true,
-        Some(_) => return Err(bad("`format` takes json or csv").into()),
+        Some(_) => return Err(invalid_argument("`format` must be json or csv").into()),
     };
     let tenant = match given("tenant") {
         None => None,
         // An ID also works for a removed tenant, of which only the usage history remains.
         Some(name) => match name.parse() {
             Ok(id) => Some(id),
-            Err(_) => Some(named(app, caller, name).await?),
+            Err(_) => Some(resolve_tenant(app, caller, name).await?),
         },
     };
     let period = UsagePeriod { tenant, from_ms, to_ms };
     let report = app.deps.filer.usage_report(token(caller), period).await?;
-    Ok(match as_table {
+    Ok(match as_csv {
         true => reply::text(StatusCode::OK, "text/csv; charset=utf-8", report_csv(&report)),
-        false => reply::json(StatusCode::OK, &report_json(&report, (from_ms, to_ms))),
+        false => reply::json(StatusCode::OK, &usage_report_json(&report, (from_ms, to_ms))),
     })
 }
 
 /// Resolves a tenant name or a shared namespace's path. Any caller may name its own tenant.
-async fn named(app: &App, caller: &Authenticated, name: &str) -> Result<TenantId, Failure> {
+async fn resolve_tenant(app: &App, caller: &Authenticated, name: &str) -> Result<TenantId, Failure> {
     if let Some(namespace) = namespaces::at_path(app, caller, name).await? {
         return Ok(namespace);
     }
-    let who = app.whoami(caller).await?;
-    if who.tenant_name == name {
-        return Ok(who.principal.tenant);
+    let identity = app.whoami(caller).await?;
+    if identity.tenant_name == name {
+        return Ok(identity.principal.tenant);
     }
     Ok(find_tenant(app, caller, name).await?.usage.tenant)
 }
 
-/// The charging policy and the state of its calculation.
-#[derive(Serialize, JsonSchema)]
-struct HowChargedJson {
-    charging: Charging,
-    /// The policy applied until the next calculation finishes.
-    in_force: Charging,
-    /// Time of the last calculation.
-    reckoned: Option<Moment>,
-    /// Whether a calculation is running.
-    reckoning: bool,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[schemars(rename = "NewCharging")]
-#[serde(deny_unknown_fields)]
-struct WantedCharging {
-    charging: Charging,
-}
-
-async fn charging(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, Refusal> {
+async fn charging(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
     let state = app.deps.filer.charging(token(caller)).await?;
-    let value = HowChargedJson {
+    let value = api::ChargingStatus {
         charging: state.mode,
         in_force: state.in_force,
-        reckoned: state.since_ms.map(Moment::of),
-        reckoning: state.is_reckoning,
+        calculated_at: state.since_ms.map(api::Timestamp::from_unix_ms),
+        calculating: state.is_reckoning,
     };
     Ok(reply::json(StatusCode::OK, &value))
 }
 
-async fn set_charging(app: &Arc<App>, caller: &Authenticated, ask: Ask) -> Result<Reply, Refusal> {
+async fn set_charging(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
     let by = app.administrator(caller).await?.principal.id;
-    let WantedCharging { charging: mode } = json::read(ask.body).await?;
-    tracing::info!(%by, %mode, "an administrator says how tenants are charged");
+    let api::SetChargingRequest { charging: mode } = json::read(request.body).await?;
+    tracing::info!(%by, %mode, "charging policy change requested");
     app.deps.filer.administer(token(caller), Change::SetCharging(mode), None).await?;
     charging(app, caller).await
 }
 
-#[derive(Serialize, JsonSchema)]
-struct FileContentsJson {
-    contents: Vec<String>,
-    next: Option<String>,
-}
-
-async fn contents_of(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, Refusal> {
+async fn file_contents(
+    app: &Arc<App>,
+    caller: Authenticated,
+    query: Option<&str>,
+) -> Result<Reply, HttpError> {
     app.administrator(&caller).await?;
     let query = Query::parse(query)?;
-    let path = query.required("path", "`path` takes that of a file")?;
+    let path = query.required("path", "the parameter `path` is required: the path of a file")?;
     let offset = query.text("after").filter(|text| !text.is_empty()).map_or(Ok(0), str::parse::<u64>);
-    let offset = offset.map_err(|_| bad("`after` takes `next` of an earlier answer"))?;
-    let (path, caller) = tree::open(app, caller, TreePath::of_json(path)?).await?;
-    let wanted =
+    let offset = offset.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
+    let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;
+    let filter =
         Resolve { path: path.as_str().to_owned(), offset, chunks: REFS_PER_ROW_MAX as u32, suffix: None };
-    let found = app.deps.filer.resolve(token(&caller), wanted).await?;
+    let found = app.deps.filer.resolve(token(&caller), filter).await?;
     // The path has a trailing slash or is the root of a tree.
     if found.entry.kind == EntryKind::Directory {
-        return Err(Refusal::new(ErrorCode::IsDirectory, "a directory has no contents: name a file in it"));
+        return Err(HttpError::new(ErrorCode::IsDirectory, "the path is a directory; specify a file"));
     }
     let end = found.chunks.last().map(|last| last.offset + u64::from(last.chunk.size));
-    let value = FileContentsJson {
+    let value = api::ContentHashPage {
         contents: found.chunks.iter().map(|chunk| chunk.chunk.hash.to_string()).collect(),
         next: end.filter(|end| *end < found.entry.size).map(|end| end.to_string()),
     };
     Ok(reply::json(StatusCode::OK, &value))
-}
-
-/// A content and the tenants that reference it. The first three fields are the columns of `content_refs`.
-#[derive(Serialize, JsonSchema)]
-struct ContentJson {
-    content_hash: String,
-    ref_count: u64,
-    /// Reference counts, keyed by `tenant:NAME` or by a shared namespace's path.
-    tenant_refs: BTreeMap<String, u64>,
-    size: u32,
-    charging: Charging,
-    /// Bytes charged to each tenant or namespace.
-    charged_bytes: BTreeMap<String, u64>,
-    copies: Vec<CopyJson>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct CopyJson {
-    id: CopyId,
-    /// The volume that holds the copy, or null while it is staged in the filer.
-    volume: Option<VolumeId>,
-    stored_bytes: u32,
-    state: &'static str,
-    /// The tenants and namespaces that use this copy.
-    tenants: Vec<String>,
 }
 
 /// Returns `tenant:NAME` for a tenant, or the mount path for a shared namespace.
@@ -336,10 +253,10 @@ fn label(name: Option<&str>, id: TenantId) -> String {
     }
 }
 
-fn content_json(hash: &ContentHash, report: &ContentReport) -> ContentJson {
+fn content_json(hash: &ContentHash, report: &ContentReport) -> api::Content {
     let labelled: Vec<_> =
         report.tenants.iter().map(|tenant| (label(tenant.name.as_deref(), tenant.tenant), tenant)).collect();
-    let copy = |copy: &Copy| CopyJson {
+    let copy = |copy: &Copy| api::ContentCopy {
         id: copy.id,
         volume: match copy.location {
             Location::Volume { volume, .. } => Some(volume),
@@ -348,16 +265,17 @@ fn content_json(hash: &ContentHash, report: &ContentReport) -> ContentJson {
         stored_bytes: copy.stored_bytes,
         state: match copy.state {
             CopyState::Live => "live",
-            CopyState::Condemned => "condemned",
+            CopyState::PendingDeletion => "condemned",
             CopyState::Damaged => "damaged",
-        },
+        }
+        .to_owned(),
         tenants: labelled
             .iter()
             .filter(|(_, tenant)| tenant.copy == copy.id)
             .map(|(name, _)| name.clone())
             .collect(),
     };
-    ContentJson {
+    api::Content {
         content_hash: hash.to_string(),
         ref_count: report.tenants.iter().map(|tenant| tenant.references).sum(),
         tenant_refs: labelled.iter().map(|(name, tenant)| (name.clone(), tenant.references)).collect(),
@@ -368,53 +286,33 @@ fn content_json(hash: &ContentHash, report: &ContentReport) -> ContentJson {
     }
 }
 
-fn hash_of(text: &str) -> Result<ContentHash, Failure> {
-    text.parse().map_err(|error| bad(format!("{error}")))
+fn parse_hash(text: &str) -> Result<ContentHash, Failure> {
+    text.parse().map_err(|error| invalid_argument(format!("{error}")))
 }
 
-async fn content(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, Refusal> {
-    let hash = hash_of(&path::decode(raw)?)?;
+async fn content(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, HttpError> {
+    let hash = parse_hash(&path::decode(raw)?)?;
     let report = app.deps.filer.content(token(caller), hash).await?;
     Ok(reply::json(StatusCode::OK, &content_json(&hash, &report)))
 }
 
-#[derive(Serialize, JsonSchema)]
-struct SharedContentsJson {
-    contents: Vec<SharedContentJson>,
-    next: Option<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct SharedContentJson {
-    content_hash: String,
-    size: u32,
-    /// The ID of the other tenant, or of the shared namespace.
-    tenant: TenantId,
-    /// `explicit` if the share names tenants, `public` if it does not, or `consortium` for a shared
-    /// namespace.
-    share_type: String,
-    since: Moment,
-}
-
-impl From<SharedContent> for SharedContentJson {
-    fn from(content: SharedContent) -> Self {
-        Self {
-            content_hash: content.hash.to_string(),
-            size: content.size,
-            tenant: content.tenant,
-            share_type: content.share_type,
-            since: Moment::of(content.since_ms),
-        }
+fn shared_content_json(content: SharedContent) -> api::SharedContent {
+    api::SharedContent {
+        content_hash: content.hash.to_string(),
+        size: content.size,
+        tenant: content.tenant,
+        share_type: content.share_type,
+        since: api::Timestamp::from_unix_ms(content.since_ms),
     }
 }
 
-async fn shared(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, Refusal> {
+async fn shared(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = hex::decode(query.text("after").unwrap_or_default())
-        .map_err(|_| bad("`after` takes `next` of an earlier answer"))?;
-    let hash = query.text("hash").filter(|text| !text.is_empty()).map(hash_of).transpose()?;
-    let wanted = SharedContents {
+        .map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
+    let hash = query.text("hash").filter(|text| !text.is_empty()).map(parse_hash).transpose()?;
+    let filter = SharedContents {
         to_others: query.flag("to_others")?,
         hash,
         after,
@@ -422,18 +320,23 @@ async fn shared(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> R
     };
     let caller = match query.text("tenant").filter(|name| !name.is_empty()) {
         None => caller,
-        Some(name) => tree::open(app, caller, TreePath::of_json(&format!("tenant:{name}/"))?).await?.1,
+        Some(name) => {
+            tree::open(app, caller, TreePath::parse_unencoded(&format!("tenant:{name}/"))?).await?.1
+        }
     };
-    let (found, next) = app.deps.filer.shared_contents(token(&caller), wanted).await?;
-    let contents = found.into_iter().map(Into::into).collect();
-    let value = SharedContentsJson { contents, next: next.map(hex::encode) };
+    let (found, next) = app.deps.filer.shared_contents(token(&caller), filter).await?;
+    let contents = found.into_iter().map(shared_content_json).collect();
+    let value = api::SharedContentPage { contents, next: next.map(hex::encode) };
     Ok(reply::json(StatusCode::OK, &value))
 }
 
 #[cfg(test)]
 mod tests {
     use hay_client::filer::ContentTenant;
+    use hay_common::charging::Charging;
     use hay_common::ids::Cookie;
+    use hay_common::ids::CopyId;
+    use hay_common::ids::VolumeId;
     use hay_common::model::Codec;
     use serde_json::{Value, json};
 
@@ -466,7 +369,7 @@ mod tests {
             size: 11,
             charging: Charging::Split,
             tenants: vec![tenant(1, Some("A"), 2, 6), tenant(2, Some("B"), 1, 5)],
-            copies: vec![copy(1, CopyState::Live), copy(2, CopyState::Condemned)],
+            copies: vec![copy(1, CopyState::Live), copy(2, CopyState::PendingDeletion)],
         };
         let hash = ContentHash([0xab; 32]);
         let value = serde_json::to_value(content_json(&hash, &report)).unwrap();
@@ -494,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_adds_up_before_it_rounds() {
+    fn report_sums_before_rounding() {
         // Half a byte-hour on each day.
         let day = |n, stored_byte_ms| UsageDay {
             begin_ms: 20_000 * DAY_MS + n * DAY_MS,
@@ -507,7 +410,7 @@ mod tests {
         };
         let days = vec![day(0, 1_800_000), day(1, (1 << 100) + 1_800_000)];
         let report = UsageReport { tenant: id(1), name: None, charging: Charging::Full, days };
-        let whole = (1_u128 << 100) / MS_PER_HOUR;
+        let without_remainder = (1_u128 << 100) / MS_PER_HOUR;
         let total = ((1_u128 << 100) + 3_600_000) / MS_PER_HOUR;
         let id = id(1);
         let expected = format!(
@@ -515,19 +418,20 @@ mod tests {
              {id},2024-10-04,0,0,1,1,3,0\n{id},2024-10-05,{},0,2,1,3,0\n{id},total,{total},0,2,1,6,0\n",
             ((1_u128 << 100) + 1_800_000) / MS_PER_HOUR
         );
-        assert!(total > whole);
+        assert!(total > without_remainder);
         assert_eq!(report_csv(&report), expected);
-        let text = serde_json::to_string(&report_json(&report, (20_000 * DAY_MS, 20_001 * DAY_MS))).unwrap();
+        let text =
+            serde_json::to_string(&usage_report_json(&report, (20_000 * DAY_MS, 20_001 * DAY_MS))).unwrap();
         assert!(text.contains(&format!("\"total\":{{\"stored_byte_hours\":{total},")), "{text}");
         let value: Value = serde_json::from_str(&text).unwrap();
         assert_eq!((&value["from"], &value["days"][1]["day"]), (&json!("2024-10-04"), &json!("2024-10-05")));
     }
 
     #[test]
-    fn days_are_days() {
+    fn day_accepts_only_plain_dates() {
         assert_eq!(day("2024-10-04").map(date), Ok("2024-10-04".to_owned()));
-        for wrong in ["2024-10-04T00:00:00Z", "", "2024-13-04", "yesterday!"] {
-            assert_eq!(day(wrong).unwrap_err().code, ErrorCode::InvalidArgument, "{wrong}");
+        for invalid in ["2024-10-04T00:00:00Z", "", "2024-13-04", "yesterday!"] {
+            assert_eq!(day(invalid).unwrap_err().code, ErrorCode::InvalidArgument, "{invalid}");
         }
     }
 }

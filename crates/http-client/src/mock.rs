@@ -14,29 +14,29 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::Client;
+use crate::client::Client;
 use crate::config::{Target, Token};
 
 /// How the mock server handles one request.
-pub enum Act {
+pub enum Step {
     /// Read the whole request, send these bytes and close.
-    Answer(Vec<u8>),
+    Respond(Vec<u8>),
     /// Send these bytes as soon as the headers arrive, and close.
-    AnswerEarly(Vec<u8>),
+    RespondEarly(Vec<u8>),
     /// Read the whole request and close without responding.
-    Hang,
+    Disconnect,
     /// Read the whole request and never respond, until the client disconnects.
-    Silence,
+    NeverRespond,
 }
 
 /// A recorded request.
 #[derive(Debug, Clone, Default)]
-pub struct Asked {
+pub struct RecordedRequest {
     pub head: String,
     pub body: Vec<u8>,
 }
 
-impl Asked {
+impl RecordedRequest {
     /// Returns the value of a request header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| {
@@ -47,10 +47,10 @@ impl Asked {
 }
 
 /// The requests received so far.
-pub type Log = Arc<Mutex<Vec<Asked>>>;
+pub type RequestLog = Arc<Mutex<Vec<RecordedRequest>>>;
 
 /// Builds a raw HTTP response. Each line in `headers` must end in CRLF.
-pub fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+pub fn response(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes =
         format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n{headers}\r\n", body.len())
             .into_bytes();
@@ -59,23 +59,23 @@ pub fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
 }
 
 /// Starts a mock server that follows `script`. Returns a client for it and the request log.
-pub async fn play(script: Vec<Act>) -> (Client, Log) {
+pub async fn start_mock(script: Vec<Step>) -> (Client, RequestLog) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
-    let log = Log::default();
-    let seen = log.clone();
+    let log = RequestLog::default();
+    let task_log = log.clone();
     tokio::spawn(async move {
-        for act in script {
+        for step in script {
             let (stream, _) = listener.accept().await.unwrap();
             // Spawn a task, because this connection may still be open when the next arrives.
-            tokio::spawn(perform(stream, act, seen.clone()));
+            tokio::spawn(serve_connection(stream, step, task_log.clone()));
         }
     });
     let target = Target { servers: vec![server], token: Token::new("hay_test"), credentials: None };
     (Client::new(target, SeededRandom::shared(11)).unwrap(), log)
 }
 
-async fn perform(mut stream: TcpStream, act: Act, log: Log) {
+async fn serve_connection(mut stream: TcpStream, step: Step, log: RequestLog) {
     let mut bytes = Vec::new();
     let end = loop {
         if let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") {
@@ -85,24 +85,26 @@ async fn perform(mut stream: TcpStream, act: Act, log: Log) {
             return;
         }
     };
-    let mut asked =
-        Asked { head: String::from_utf8_lossy(&bytes[..end]).into_owned(), body: bytes[end..].to_vec() };
-    let length: usize = asked.header("content-length").map_or(0, |text| text.parse().unwrap());
-    let early = matches!(act, Act::AnswerEarly(_));
-    while !early && asked.body.len() < length {
-        if stream.read_buf(&mut asked.body).await.unwrap_or(0) == 0 {
+    let mut request = RecordedRequest {
+        head: String::from_utf8_lossy(&bytes[..end]).into_owned(),
+        body: bytes[end..].to_vec(),
+    };
+    let length: usize = request.header("content-length").map_or(0, |text| text.parse().unwrap());
+    let early = matches!(step, Step::RespondEarly(_));
+    while !early && request.body.len() < length {
+        if stream.read_buf(&mut request.body).await.unwrap_or(0) == 0 {
             break;
         }
     }
-    log.lock().push(asked);
-    if matches!(act, Act::Silence) {
+    log.lock().push(request);
+    if matches!(step, Step::NeverRespond) {
         let mut rest = [0; 1024];
         while stream.read(&mut rest).await.unwrap_or(0) > 0 {}
         return;
     }
-    match act {
-        Act::Answer(bytes) | Act::AnswerEarly(bytes) => stream.write_all(&bytes).await.unwrap(),
-        Act::Hang | Act::Silence => {}
+    match step {
+        Step::Respond(bytes) | Step::RespondEarly(bytes) => stream.write_all(&bytes).await.unwrap(),
+        Step::Disconnect | Step::NeverRespond => {}
     }
     stream.shutdown().await.ok();
     // Closing with unread data would send a TCP reset, which could overtake the response.

@@ -1,16 +1,15 @@
 //! Error responses: the single mapping from failures to HTTP statuses and headers.
 
+use hay_api::{ErrorBody, ErrorFields};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use http::header::{ALLOW, CONNECTION, CONTENT_RANGE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
-use schemars::JsonSchema;
-use serde::Serialize;
 
 use super::{Reply, json};
 
 /// An error to be sent to a client.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Refusal {
+pub(crate) struct HttpError {
     failure: Failure,
     status: Option<StatusCode>,
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -18,20 +17,7 @@ pub(crate) struct Refusal {
     closes: bool,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Error")]
-pub(crate) struct ErrorBody<'a> {
-    error: ErrorFields<'a>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "ErrorFields")]
-pub(crate) struct ErrorFields<'a> {
-    code: &'a str,
-    message: &'a str,
-}
-
-impl Refusal {
+impl HttpError {
     /// Creates an error with the code's default status.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Failure::new(code, message).into()
@@ -39,20 +25,20 @@ impl Refusal {
 
     /// 405 with `Allow`.
     pub(crate) fn method(allowed: &'static str) -> Self {
-        let mut refusal =
-            Self::new(ErrorCode::MethodNotAllowed, format!("the method is not one of {allowed}"));
-        refusal.headers.push((ALLOW, HeaderValue::from_static(allowed)));
-        refusal
+        let mut error =
+            Self::new(ErrorCode::MethodNotAllowed, format!("method not allowed; use one of {allowed}"));
+        error.headers.push((ALLOW, HeaderValue::from_static(allowed)));
+        error
     }
 
     /// 416 with the file's size in `Content-Range`.
     pub(crate) fn range(size: u64) -> Self {
-        let message = format!("no part of the range lies in the file of {size} bytes");
-        let mut refusal = Self::new(ErrorCode::RangeNotSatisfiable, message);
+        let message = format!("the range is outside the file, which has {size} bytes");
+        let mut error = Self::new(ErrorCode::RangeNotSatisfiable, message);
         if let Ok(value) = HeaderValue::try_from(format!("bytes */{size}")) {
-            refusal.headers.push((CONTENT_RANGE, value));
+            error.headers.push((CONTENT_RANGE, value));
         }
-        refusal
+        error
     }
 
     /// Overrides the code's default status.
@@ -84,7 +70,7 @@ impl Refusal {
 
     /// Whether the error describes a flaw in the request, which the gateway may detect before the token has
     /// been verified.
-    pub(crate) fn is_about_the_request(&self) -> bool {
+    pub(crate) fn is_request_error(&self) -> bool {
         matches!(
             self.failure.code,
             ErrorCode::InvalidPath
@@ -95,8 +81,8 @@ impl Refusal {
     }
 
     /// Transforms the failure, keeping the status and headers.
-    pub(crate) fn reworded(self, words: impl FnOnce(Failure) -> Failure) -> Self {
-        Self { failure: words(self.failure), ..self }
+    pub(crate) fn map_failure(self, map: impl FnOnce(Failure) -> Failure) -> Self {
+        Self { failure: map(self.failure), ..self }
     }
 
     /// Replaces this error with another, keeping only the decision to close the connection.
@@ -106,7 +92,7 @@ impl Refusal {
 
     /// Maps internal retry codes to `unavailable`. They mean nothing to a client once the gateway's own
     /// retries are exhausted.
-    fn outward_code(&self) -> ErrorCode {
+    fn client_code(&self) -> ErrorCode {
         match self.failure.code.remedy() {
             Remedy::Refresh => ErrorCode::Unavailable,
             _ => self.failure.code,
@@ -115,17 +101,19 @@ impl Refusal {
 
     /// Returns the failure with its client-facing code.
     pub(crate) fn into_failure(self) -> Failure {
-        Failure { code: self.outward_code(), ..self.failure }
+        Failure { code: self.client_code(), ..self.failure }
     }
 
     /// Builds the HTTP response.
     pub(crate) fn into_reply(self) -> Reply {
-        let code = self.outward_code();
+        let code = self.client_code();
         let status = self
             .status
             .or_else(|| StatusCode::from_u16(code.http_status()).ok())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let body = ErrorBody { error: ErrorFields { code: code.as_str(), message: &self.failure.message } };
+        let body = ErrorBody {
+            error: ErrorFields { code: code.as_str().to_owned(), message: self.failure.message },
+        };
         let mut reply = json(status, &body);
         let headers = reply.headers_mut();
         headers.extend(self.headers);
@@ -142,7 +130,7 @@ impl Refusal {
     }
 }
 
-impl From<Failure> for Refusal {
+impl From<Failure> for HttpError {
     fn from(failure: Failure) -> Self {
         Self { failure, status: None, headers: Vec::new(), closes: false }
     }
@@ -154,30 +142,30 @@ mod tests {
     use http_body_util::BodyExt;
 
     #[tokio::test]
-    async fn every_code_has_an_answer_of_its_shape() {
+    async fn every_code_maps_to_status_headers_and_body() {
         for code in ErrorCode::ALL {
-            let reply = Refusal::new(*code, "why").into_reply();
-            let outward = if code.remedy() == Remedy::Refresh { ErrorCode::Unavailable } else { *code };
-            assert_eq!(reply.status().as_u16(), outward.http_status(), "{code}");
+            let reply = HttpError::new(*code, "why").into_reply();
+            let client_code = if code.remedy() == Remedy::Refresh { ErrorCode::Unavailable } else { *code };
+            assert_eq!(reply.status().as_u16(), client_code.http_status(), "{code}");
             assert_eq!(
                 reply.headers().contains_key(RETRY_AFTER),
-                outward.remedy() == Remedy::RetryLater,
+                client_code.remedy() == Remedy::RetryLater,
                 "{code}"
             );
             assert_eq!(reply.headers().contains_key(WWW_AUTHENTICATE), reply.status() == 401, "{code}");
             let bytes = reply.into_body().collect().await.unwrap().to_bytes();
-            let expected = format!("{{\"error\":{{\"code\":\"{outward}\",\"message\":\"why\"}}}}");
+            let expected = format!("{{\"error\":{{\"code\":\"{client_code}\",\"message\":\"why\"}}}}");
             assert_eq!(bytes, expected.as_bytes(), "{code}");
         }
     }
 
     #[test]
-    fn details_stand_in_headers() {
-        let reply = Refusal::range(10).into_reply();
+    fn error_details_are_sent_in_headers() {
+        let reply = HttpError::range(10).into_reply();
         assert_eq!(reply.headers().get(CONTENT_RANGE).unwrap(), "bytes */10");
-        let reply = Refusal::method("GET, HEAD").into_reply();
+        let reply = HttpError::method("GET, HEAD").into_reply();
         assert_eq!(reply.headers().get(ALLOW).unwrap(), "GET, HEAD");
-        let reply = Refusal::new(ErrorCode::TooSlow, "x").into_reply();
+        let reply = HttpError::new(ErrorCode::TooSlow, "x").into_reply();
         assert_eq!(reply.headers().get(CONNECTION).unwrap(), "close");
     }
 }

@@ -19,18 +19,18 @@ use serde_json::{Map, Value};
 use tonic::server::{Grpc, UnaryService};
 use tonic::{Response, Status};
 
-use super::refused;
+use super::error_reply;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::HTTP_JSON_BYTES_MAX;
-use crate::memory::answers::AnswerRoom;
-use crate::memory::downloads::tied;
-use crate::openapi::names;
-use crate::reply::{Refusal, Reply, ReplyBody};
+use crate::memory::downloads::attach_guard;
+use crate::memory::responses::ResponseReservation;
+use crate::openapi::path_parameter_names;
+use crate::reply::{HttpError, Reply, ReplyBody};
 use crate::request::json;
 use crate::request::unread::RequestBody;
-use crate::routes::table::{Content, Operation};
-use crate::routes::{Ask, TABLE, behind_the_door};
+use crate::routes::table::{BodyType, Operation};
+use crate::routes::{HttpRequest, TABLE, dispatch_authenticated};
 
 /// `None` means a broken build, which a test detects. Only the `Changes` service would then be available.
 static POOL: LazyLock<Option<DescriptorPool>> = LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).ok());
@@ -50,7 +50,7 @@ pub(super) fn call(path: &str) -> Option<Call> {
     let service = POOL.as_ref()?.get_service_by_name(service)?;
     let method = service.methods().find(|found| found.name() == method)?;
     let named = |operation: &&Operation| operation.id.eq_ignore_ascii_case(method.name());
-    let operation = TABLE.places.iter().flat_map(|place| &place.operations).find(named)?;
+    let operation = TABLE.routes.iter().flat_map(|route| &route.operations).find(named)?;
     Some(Call { method, operation })
 }
 
@@ -65,45 +65,46 @@ pub(super) async fn answer(
     let (body, _) = RequestBody::new(body, &head);
     let request = match json::bytes(body).await {
         Ok(bytes) => Request::from_parts(head, Full::new(Bytes::from(bytes))),
-        Err(refusal) => return refused(refusal.into_failure()),
+        Err(error) => return error_reply(error.into_failure()),
     };
     let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(HTTP_JSON_BYTES_MAX);
-    let calling = Calling { app: app.clone(), caller, call };
-    let mut answered = grpc.unary(calling, request).await;
-    let Some(room) = answered.extensions_mut().remove::<Arc<AnswerRoom>>() else {
-        return answered.map(ReplyBody::messages);
+    let transcoder = Transcoder { app: app.clone(), caller, call };
+    let mut result = grpc.unary(transcoder, request).await;
+    let Some(reservation) = result.extensions_mut().remove::<Arc<ResponseReservation>>() else {
+        return result.map(ReplyBody::grpc);
     };
-    answered.map(|body| {
-        let body = body.map_frame(move |frame| frame.map_data(|data| tied(data, Arc::clone(&room))));
-        ReplyBody::messages(tonic::body::Body::new(body))
+    result.map(|body| {
+        let body =
+            body.map_frame(move |frame| frame.map_data(|data| attach_guard(data, Arc::clone(&reservation))));
+        ReplyBody::grpc(tonic::body::Body::new(body))
     })
 }
 
-struct Calling {
+struct Transcoder {
     app: Arc<App>,
     caller: Authenticated,
     call: Call,
 }
 
-impl UnaryService<Bytes> for Calling {
+impl UnaryService<Bytes> for Transcoder {
     type Response = Bytes;
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
         let (app, caller, call) = (self.app.clone(), self.caller, self.call.clone());
         Box::pin(async move {
-            let answered = async {
+            let result = async {
                 let message = run(&app, caller, &call, request).await?;
-                let asked = (&call.operation.method, message.len());
-                let room = app.room_for_answer(&caller, asked).await?;
+                let reservation =
+                    app.reserve_response_memory(&caller, (&call.operation.method, message.len())).await?;
                 let mut response = Response::new(message);
-                if let Some(room) = room {
+                if let Some(reservation) = reservation {
                     // Pass on the memory reservation, which `answer` attaches to the encoded bytes.
-                    response.extensions_mut().insert(Arc::new(room));
+                    response.extensions_mut().insert(Arc::new(reservation));
                 }
-                Ok::<_, Refusal>(response)
+                Ok::<_, HttpError>(response)
             };
-            answered.await.map_err(|refusal| to_status(refusal.into_failure()))
+            result.await.map_err(|error| to_status(error.into_failure()))
         })
     }
 }
@@ -113,30 +114,33 @@ async fn run(
     caller: Authenticated,
     call: &Call,
     request: tonic::Request<Bytes>,
-) -> Result<Bytes, Refusal> {
-    let bad = |error: &dyn std::fmt::Display| {
-        Refusal::new(ErrorCode::InvalidArgument, format!("the message can't be used: {error}"))
+) -> Result<Bytes, HttpError> {
+    let invalid = |error: &dyn std::fmt::Display| {
+        HttpError::new(ErrorCode::InvalidArgument, format!("invalid request message: {error}"))
     };
-    let once = request.metadata().as_ref().get(IDEMPOTENCY_KEY).cloned();
+    let idempotency_key = request.metadata().as_ref().get(IDEMPOTENCY_KEY).cloned();
     let message = DynamicMessage::decode(call.method.input(), request.into_inner());
     let options = SerializeOptions::new().use_proto_field_name(true).stringify_64_bit_integers(false);
-    let fields = message.map_err(|error| bad(&error))?;
+    let fields = message.map_err(|error| invalid(&error))?;
     let fields = fields.serialize_with_options(serde_json::value::Serializer, &options);
-    let Value::Object(fields) = fields.map_err(|error| bad(&error))? else {
-        return Err(bad(&"it has no fields"));
+    let Value::Object(fields) = fields.map_err(|error| invalid(&error))? else {
+        return Err(invalid(&"not an object"));
     };
-    let (uri, body) = asked(call.operation, fields)?;
+    let (uri, body) = to_http_request(call.operation, fields)?;
     let request = Request::builder().method(call.operation.method.clone()).uri(uri).body(());
-    let (mut head, ()) = request.map_err(|error| bad(&error))?.into_parts();
-    head.headers.extend(once.map(|key| (IDEMPOTENCY_KEY, key)));
+    let (mut head, ()) = request.map_err(|error| invalid(&error))?.into_parts();
+    head.headers.extend(idempotency_key.map(|key| (IDEMPOTENCY_KEY, key)));
     let uri = head.uri.clone();
-    let ask = Ask { head, body: RequestBody::given(body) };
-    let reply = behind_the_door(app, caller, TABLE.find(uri.path()), ask).await?;
-    told(&call.method, reply).await
+    let http_request = HttpRequest { head, body: RequestBody::from_bytes(body) };
+    let reply = dispatch_authenticated(app, caller, TABLE.find(uri.path()), http_request).await?;
+    to_grpc_reply(&call.method, reply).await
 }
 
 /// Converts a message's fields into a request URI and body.
-fn asked(operation: &Operation, mut fields: Map<String, Value>) -> Result<(String, Bytes), Failure> {
+fn to_http_request(
+    operation: &Operation,
+    mut fields: Map<String, Value>,
+) -> Result<(String, Bytes), Failure> {
     let mut take = |name: &str| {
         let text = match fields.remove(name)? {
             Value::String(text) => text,
@@ -145,8 +149,8 @@ fn asked(operation: &Operation, mut fields: Map<String, Value>) -> Result<(Strin
         Some(utf8_percent_encode(&text, NON_ALPHANUMERIC).to_string()).filter(|text| !text.is_empty())
     };
     let mut path = operation.path.to_owned();
-    for name in names(operation.path) {
-        let missing = || Failure::new(ErrorCode::InvalidArgument, format!("say which `{name}`"));
+    for name in path_parameter_names(operation.path) {
+        let missing = || Failure::new(ErrorCode::InvalidArgument, format!("the field `{name}` is required"));
         path = path.replace(&format!("{{{name}}}"), &take(name).ok_or_else(missing)?);
     }
     let mut separator = '?';
@@ -156,26 +160,26 @@ fn asked(operation: &Operation, mut fields: Map<String, Value>) -> Result<(Strin
             separator = '&';
         }
     }
-    let body = match operation.takes {
-        Content::Json(_) => Value::Object(fields).to_string().into(),
-        Content::Nothing | Content::Bytes(_) => Bytes::new(),
+    let body = match operation.body_type {
+        BodyType::Json(_) => Value::Object(fields).to_string().into(),
+        BodyType::Empty | BodyType::Bytes(_) => Bytes::new(),
     };
     Ok((path, body))
 }
 
 /// Converts an HTTP response into the method's reply message.
-async fn told(method: &MethodDescriptor, reply: Reply) -> Result<Bytes, Refusal> {
-    let broken = |error: &dyn std::fmt::Display| {
-        Refusal::new(ErrorCode::Internal, format!("the answer could not be told by gRPC: {error}"))
+async fn to_grpc_reply(method: &MethodDescriptor, reply: Reply) -> Result<Bytes, HttpError> {
+    let internal = |error: &dyn std::fmt::Display| {
+        HttpError::new(ErrorCode::Internal, format!("cannot convert the response to gRPC: {error}"))
     };
-    let body = reply.into_body().collect().await.map_err(|error| broken(&error))?.to_bytes();
+    let body = reply.into_body().collect().await.map_err(|error| internal(&error))?.to_bytes();
     if body.is_empty() {
         return Ok(Bytes::new());
     }
     let mut json = serde_json::Deserializer::from_slice(&body);
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message = DynamicMessage::deserialize_with_options(method.output(), &mut json, &options);
-    Ok(message.map_err(|error| broken(&error))?.encode_to_vec().into())
+    Ok(message.map_err(|error| internal(&error))?.encode_to_vec().into())
 }
 
 #[cfg(test)]
@@ -188,7 +192,7 @@ mod tests {
     use crate::openapi::openapi;
 
     /// The OpenAPI tags whose operations must have gRPC methods. File data uses HTTP only.
-    const SUBJECTS: [&str; 6] =
+    const TAGS: [&str; 6] =
         ["The caller", "Tenants and keys", "Users and groups", "Sharing", "Usage and charges", "Audit log"];
 
     fn document() -> Value {
@@ -214,16 +218,16 @@ mod tests {
         document: &Value,
         message: &MessageDescriptor,
         schemas: &[&Value],
-        more: &[&str],
+        extra_fields: &[&str],
     ) -> Vec<String> {
         let schemas: Vec<&Value> = schemas.iter().map(|schema| object(document, schema)).collect();
         let named = schemas.iter().filter_map(|schema| schema["properties"].as_object());
-        let wanted: BTreeSet<&str> = named.flat_map(|fields| fields.keys()).map(String::as_str).collect();
-        let wanted = wanted.into_iter().chain(more.iter().copied()).collect::<BTreeSet<&str>>();
+        let expected: BTreeSet<&str> = named.flat_map(|fields| fields.keys()).map(String::as_str).collect();
+        let expected = expected.into_iter().chain(extra_fields.iter().copied()).collect::<BTreeSet<&str>>();
         let fields: Vec<FieldDescriptor> = message.fields().collect();
-        let there: BTreeSet<&str> = fields.iter().map(FieldDescriptor::name).collect();
+        let actual: BTreeSet<&str> = fields.iter().map(FieldDescriptor::name).collect();
         let of = |name: &&str| format!("{}.{name}", message.name());
-        let mut found: Vec<String> = wanted.symmetric_difference(&there).map(of).collect();
+        let mut found: Vec<String> = expected.symmetric_difference(&actual).map(of).collect();
         for field in &fields {
             let Kind::Message(inner) = field.kind() else { continue };
             if field.is_map() {
@@ -239,43 +243,44 @@ mod tests {
     }
 
     #[test]
-    fn every_method_has_the_fields_of_its_route() {
+    fn grpc_messages_match_json_schemas() {
         let (document, pool) = (document(), POOL.clone().unwrap());
-        let mut wrong = Vec::new();
+        let mut mismatches = Vec::new();
         for service in pool.services().filter(|service| service.name() != "Changes") {
             for method in service.methods() {
                 let Some(call) = call(&format!("/{}/{}", service.full_name(), method.name())) else {
-                    wrong.push(format!("{} has no route", method.full_name()));
+                    mismatches.push(format!("{} has no route", method.full_name()));
                     continue;
                 };
                 let path = call.operation.path.replace('*', "");
-                let told = &document["paths"][path][call.operation.method.as_str().to_ascii_lowercase()];
+                let spec = &document["paths"][path][call.operation.method.as_str().to_ascii_lowercase()];
                 let query = call.operation.query.iter().map(|parameter| parameter.name);
-                let more: Vec<&str> = names(call.operation.path).chain(query).collect();
-                let body = &told["requestBody"]["content"]["application/json"]["schema"];
-                wrong.extend(differences(&document, &method.input(), &[body], &more));
-                let answers = told["responses"].as_object().unwrap().iter();
-                let answers = answers.filter(|(status, _)| status.starts_with('2'));
-                let answers: Vec<&Value> =
-                    answers.map(|(_, answer)| &answer["content"]["application/json"]["schema"]).collect();
-                wrong.extend(differences(&document, &method.output(), &answers, &[]));
+                let extra_fields: Vec<&str> =
+                    path_parameter_names(call.operation.path).chain(query).collect();
+                let body = &spec["requestBody"]["content"]["application/json"]["schema"];
+                mismatches.extend(differences(&document, &method.input(), &[body], &extra_fields));
+                let responses = spec["responses"].as_object().unwrap().iter();
+                let responses = responses.filter(|(status, _)| status.starts_with('2'));
+                let responses: Vec<&Value> =
+                    responses.map(|(_, answer)| &answer["content"]["application/json"]["schema"]).collect();
+                mismatches.extend(differences(&document, &method.output(), &responses, &[]));
             }
         }
-        assert!(wrong.is_empty(), "messages and JSON differ:\n  {}", wrong.join("\n  "));
+        assert!(mismatches.is_empty(), "messages and JSON differ:\n  {}", mismatches.join("\n  "));
     }
 
     #[test]
-    fn every_call_that_is_not_about_bytes_has_a_method() {
+    fn metadata_operations_have_grpc_methods() {
         let pool = POOL.clone().unwrap();
         let methods: BTreeSet<String> = pool
             .services()
             .flat_map(|service| service.methods().map(|m| m.name().to_lowercase()).collect::<Vec<_>>())
             .collect();
-        for operation in TABLE.places.iter().flat_map(|place| &place.operations) {
-            let is_there = methods.contains(&operation.id.to_lowercase());
+        for operation in TABLE.routes.iter().flat_map(|route| &route.operations) {
+            let has_method = methods.contains(&operation.id.to_lowercase());
             assert!(
-                is_there || !SUBJECTS.contains(&operation.subject),
-                "{}: say it in the .proto files",
+                has_method || !TAGS.contains(&operation.tag),
+                "{}: add a method to the .proto files",
                 operation.id
             );
         }

@@ -1,0 +1,227 @@
+//! `hay user …` and `hay group …`.
+
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use serde_json::json;
+
+use super::display::{optional, print, table_of, text, variant_name};
+use super::paging::all_pages;
+use crate::flags::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand};
+use crate::prompt::confirm;
+
+/// Runs a user subcommand.
+pub async fn user(command: UserCommand, context: Context) -> Result<Exit, CommandError> {
+    let (client, out) = (&context.client, context.out);
+    match command {
+        UserCommand::List { tenant } => {
+            let users = all_pages(async |after| {
+                client.users(&tenant, after).await.map(|page| (page.users, page.next))
+            })
+            .await?;
+            print(out, &json!({ "users": users }), |_| {
+                table_of(["NAME", "ROLE", "CREATED", "ID"], &users, |user| {
+                    [
+                        text(&user.name),
+                        variant_name(user.role),
+                        optional(user.created.as_ref()),
+                        text(user.id),
+                    ]
+                })
+            })
+        }
+        UserCommand::Create { tenant, name, role } => {
+            let created = client.create_user(&tenant, &name, api_role(role)).await?;
+            let hint = match role {
+                Role::Member => "; give the user access with `hay permission grant`",
+                Role::Manager => " as a manager",
+            };
+            print(out, &created, |_| format!("created user {name} in tenant {tenant}{hint}"))
+        }
+        UserCommand::Role { tenant, name, role } => {
+            client.set_role(&tenant, &name, api_role(role)).await?;
+            let result = json!({ "tenant": tenant, "name": name, "role": role.name() });
+            print(out, &result, |_| format!("user {name} of tenant {tenant} is now a {}", role.name()))
+        }
+        UserCommand::Identity(command) => identity(command, &context).await,
+        UserCommand::Delete { tenant, name, dry_run, yes } => {
+            // Fails if the user does not exist.
+            client.identities(&tenant, &name).await?;
+            let user = json!({ "tenant": tenant, "user": name });
+            let description = format!("user {name} of tenant {tenant} and all the user's keys");
+            if dry_run {
+                return print(out, &json!({ "dry_run": true, "would_delete": user }), |_| {
+                    format!("would delete {description}")
+                });
+            }
+            confirm_deletion(&description, yes)?;
+            client.delete_user(&tenant, &name).await?;
+            print(out, &json!({ "deleted": user }), |_| format!("deleted {description}"))
+        }
+    }
+}
+
+fn api_role(role: Role) -> api::Role {
+    match role {
+        Role::Member => api::Role::Member,
+        Role::Manager => api::Role::Manager,
+    }
+}
+
+async fn identity(command: IdentityCommand, context: &Context) -> Result<Exit, CommandError> {
+    let (client, out) = (&context.client, context.out);
+    match command {
+        IdentityCommand::List { tenant, user } => {
+            print(out, &client.identities(&tenant, &user).await?, |list| {
+                table_of(["ISSUER", "SUBJECT", "CREATED"], &list.identities, |identity| {
+                    [text(&identity.issuer), text(&identity.subject), optional(identity.created.as_ref())]
+                })
+            })
+        }
+        IdentityCommand::Add(IdentityArgs { tenant, user, issuer, subject }) => {
+            let added = client.add_identity(&tenant, &user, &issuer, &subject).await?;
+            print(out, &added, |_| {
+                format!("mapped subject {subject} of {issuer} to user {user} of tenant {tenant}")
+            })
+        }
+        IdentityCommand::Remove(IdentityArgs { tenant, user, issuer, subject }) => {
+            client.remove_identity(&tenant, &user, &issuer, &subject).await?;
+            let result = json!({ "removed": { "issuer": issuer, "subject": subject } });
+            print(out, &result, |_| format!("removed subject {subject} of {issuer} from user {user}"))
+        }
+    }
+}
+
+/// Runs a group subcommand.
+pub async fn group(command: GroupCommand, context: Context) -> Result<Exit, CommandError> {
+    let (client, out) = (&context.client, context.out);
+    match command {
+        GroupCommand::List { tenant, group: None } => {
+            let groups = all_pages(async |after| {
+                client.groups(&tenant, after).await.map(|page| (page.groups, page.next))
+            })
+            .await?;
+            print(out, &json!({ "groups": groups }), |_| {
+                table_of(["NAME", "CREATED", "ID"], &groups, |group| {
+                    [text(&group.name), optional(group.created.as_ref()), text(group.id)]
+                })
+            })
+        }
+        GroupCommand::List { tenant, group: Some(group) } => {
+            let members = all_pages(async |after| {
+                client.group_members(&tenant, &group, after).await.map(|page| (page.members, page.next))
+            })
+            .await?;
+            print(out, &json!({ "members": members }), |_| {
+                table_of(["MEMBER", "ID"], &members, |member| [text(&member.member), text(member.id)])
+            })
+        }
+        GroupCommand::Create { tenant, name } => {
+            let created = client.create_group(&tenant, &name).await?;
+            print(out, &created, |_| format!("created group {name} in tenant {tenant}"))
+        }
+        GroupCommand::Delete { tenant, name, dry_run, yes } => {
+            // Fails if the group does not exist.
+            client.group_members(&tenant, &name, "").await?;
+            let group = json!({ "tenant": tenant, "group": name });
+            let description = format!("group {name} of tenant {tenant}");
+            if dry_run {
+                return print(out, &json!({ "dry_run": true, "would_delete": group }), |_| {
+                    format!("would delete {description}")
+                });
+            }
+            confirm_deletion(&description, yes)?;
+            client.delete_group(&tenant, &name).await?;
+            print(out, &json!({ "deleted": group }), |_| format!("deleted {description}"))
+        }
+        GroupCommand::Add { tenant, group, members } => {
+            for member in &members {
+                let added = client.add_group_member(&tenant, &group, member).await;
+                added.map_err(|error| CommandError::from(error).about(member))?;
+            }
+            let result = json!({ "tenant": tenant, "group": group, "added": members });
+            print(out, &result, |_| format!("added {} to group {group}", members.join(", ")))
+        }
+        GroupCommand::Remove { tenant, group, members } => {
+            for member in &members {
+                let removed = client.remove_group_member(&tenant, &group, member).await;
+                removed.map_err(|error| CommandError::from(error).about(member))?;
+            }
+            let result = json!({ "tenant": tenant, "group": group, "removed": members });
+            print(out, &result, |_| format!("removed {} from group {group}", members.join(", ")))
+        }
+    }
+}
+
+/// Asks before deleting a user or group, because recreating it does not restore its grants.
+fn confirm_deletion(description: &str, yes: bool) -> Result<(), CommandError> {
+    let no_terminal = "deleting a user or group permanently removes its grants, and there is no terminal to confirm on; add --yes";
+    confirm(yes, &format!("Permanently delete {description}?"), no_terminal, "nothing was deleted")
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::error::ErrorCode;
+
+    use super::*;
+    use crate::admin::testing::{MockGateway, NO_CONTENT, error_body, parse_command, uuid};
+    use crate::flags::Command;
+
+    async fn run(gateway: &MockGateway, arguments: &[&str]) -> Result<Exit, CommandError> {
+        match parse_command(arguments) {
+            Command::User(command) => user(command, gateway.context()).await,
+            Command::Group(command) => group(command, gateway.context()).await,
+            _ => panic!("wrong command"),
+        }
+    }
+
+    #[tokio::test]
+    async fn commands_send_their_arguments() {
+        let page = |member: &str, next: Option<&str>| json!({ "members": [{ "member": member, "id": uuid(2) }], "next": next });
+        let created = json!({ "id": uuid(1), "name": "a b", "role": "member" });
+        let responses = [created, NO_CONTENT, NO_CONTENT, page("user:a", Some("6a")), page("user:b", None)];
+        let gateway = MockGateway::start(responses).await;
+        for arguments in [
+            &["user", "create", "x", "a b"][..],
+            &["group", "add", "x", "g/1", "user:a b", "group:c"],
+            &["group", "list", "x", "g"],
+        ] {
+            assert_eq!(run(&gateway, arguments).await, Ok(Exit::Ok), "{arguments:?}");
+        }
+        let expected = [
+            "POST /api/nfs/users",
+            "POST /api/nfs/groups/g%2F1/members?tenant=x",
+            "POST /api/nfs/groups/g%2F1/members?tenant=x",
+            "GET /api/nfs/groups/g/members?tenant=x&after=",
+            "GET /api/nfs/groups/g/members?tenant=x&after=6a",
+        ];
+        assert_eq!(gateway.requests(), expected);
+        assert_eq!(gateway.body(1), json!({ "member": "user:a b" }));
+        assert!(gateway.has_idempotency_key(1));
+    }
+
+    #[tokio::test]
+    async fn delete_looks_up_the_user_or_group_first() {
+        let missing = error_body(ErrorCode::NotFound, "the tenant has no user a");
+        let found = || json!({ "identities": [], "members": [] });
+        let gateway =
+            MockGateway::start([missing, found(), found(), NO_CONTENT, found(), found(), NO_CONTENT]).await;
+        assert_eq!(
+            run(&gateway, &["user", "delete", "x", "a", "--yes"]).await.unwrap_err().exit,
+            Exit::NotFound
+        );
+        for kind in ["user", "group"] {
+            for flag in ["--dry-run", "--yes"] {
+                assert_eq!(
+                    run(&gateway, &[kind, "delete", "x", "a", flag]).await,
+                    Ok(Exit::Ok),
+                    "{kind} {flag}"
+                );
+            }
+        }
+        let user = "GET /api/nfs/users/a/identities?tenant=x";
+        let group = "GET /api/nfs/groups/a/members?tenant=x&after=";
+        let [delete_user, delete_group] =
+            ["users", "groups"].map(|kind| format!("DELETE /api/nfs/{kind}/a?tenant=x"));
+        assert_eq!(gateway.requests(), [user, user, user, &delete_user, group, group, &delete_group]);
+    }
+}

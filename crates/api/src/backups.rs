@@ -1,0 +1,45 @@
+//! Metadata backups.
+
+use hay_common::ids::{BackupId, VolumeId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::timestamp::Timestamp;
+
+/// A metadata backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Backup {
+    pub id: BackupId,
+    pub taken: Timestamp,
+    /// Remaining retention in seconds, or null if the backup is kept until released.
+    #[serde(rename = "left_s")]
+    pub remaining_s: Option<u64>,
+    /// Whether the cluster was restored from it.
+    pub restored_from: bool,
+    /// Size in bytes, or null while the backup is not readable.
+    pub bytes: Option<u64>,
+    pub sha256: Option<String>,
+    /// Whether the backup is still being written.
+    #[serde(rename = "coming")]
+    pub in_progress: bool,
+    pub in_volumes: bool,
+    pub problem: Option<String>,
+}
+
+/// The retained backups.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Backups")]
+pub struct BackupList {
+    pub backups: Vec<Backup>,
+}
+
+/// A part of a backup that was stored in a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StoredPart")]
+pub struct StoredBackupPart {
+    pub volume: VolumeId,
+    pub bytes: u32,
+    /// The master key needed to decrypt the part, if the cluster uses encryption. It must be the same for all
+    /// parts of a backup.
+    pub master_key: Option<String>,
+}

@@ -1,0 +1,183 @@
+//! Files, directories and the change feed.
+
+use std::collections::BTreeMap;
+
+use hay_common::model::EntryKind;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::timestamp::Timestamp;
+
+/// A file, directory, link or mount.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Entry {
+    /// The last segment of the path.
+    pub name: String,
+    /// The full path, without a leading slash. A directory's path ends in a slash.
+    pub path: String,
+    #[serde(rename = "type")]
+    pub kind: EntryKind,
+    pub size: u64,
+    pub etag: Option<String>,
+    pub modified: Timestamp,
+    pub content_type: Option<String>,
+    /// A link's destination.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+}
+
+/// A page of a directory listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EntriesPage")]
+pub struct EntryPage {
+    pub entries: Vec<Entry>,
+    /// The last entry's path relative to the directory, to pass as `after`. Null on the last page.
+    pub next: Option<String>,
+}
+
+/// A chunk of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FileChunk {
+    /// SHA-256 of the chunk.
+    pub hash: String,
+    /// Byte offset of the chunk in the file.
+    pub offset: u64,
+    pub size: u32,
+}
+
+/// A page of a file's chunks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FileChunksPage")]
+pub struct FileChunkPage {
+    /// The file's ETag. If it changes between pages, the file was replaced.
+    pub etag: Option<String>,
+    /// File size in bytes.
+    pub size: u64,
+    pub chunks: Vec<FileChunk>,
+    /// Offset of the next chunk, to pass as `after`. Null on the last page.
+    pub next: Option<u64>,
+}
+
+/// Renames a file or directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Renaming")]
+#[serde(deny_unknown_fields)]
+pub struct RenameRequest {
+    pub from: String,
+    pub to: String,
+    #[serde(default)]
+    pub replace: bool,
+}
+
+/// The result of a rename.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Renamed")]
+pub struct RenameResult {
+    pub from: String,
+    pub to: String,
+    /// Whether an existing entry at `to` was replaced.
+    pub replaced: bool,
+}
+
+/// The number of entries that a recursive delete removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Removed")]
+pub struct RemoveResult {
+    pub removed: u64,
+}
+
+/// Concatenates files into a new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Joining")]
+#[serde(deny_unknown_fields)]
+pub struct ConcatRequest {
+    /// Path of the new file.
+    pub path: String,
+    /// The sources, in order.
+    #[schemars(length(min = 1))]
+    pub parts: Vec<ConcatPart>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    #[serde(default)]
+    pub metadata: BTreeMap<String, String>,
+}
+
+/// A source of a concatenation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "JoinedPart")]
+#[serde(deny_unknown_fields)]
+pub struct ConcatPart {
+    pub path: String,
+    /// `bytes=A-B` or `bytes=A-`: the range to use, which must lie entirely within the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub range: Option<String>,
+    /// The ETag that the source must have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_match: Option<String>,
+}
+
+/// Downloads a directory as an archive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Archiving")]
+#[serde(deny_unknown_fields)]
+pub struct ArchiveRequest {
+    /// The directory to archive. Entry names are relative to it.
+    pub path: String,
+    #[serde(default)]
+    pub format: ArchiveFormat,
+}
+
+/// The archive format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ArchiveFormat {
+    #[default]
+    Tar,
+    Zip,
+}
+
+impl ArchiveFormat {
+    /// The file name extension, which is also the format's name in JSON.
+    pub fn extension(self) -> &'static str {
+        match self {
+            Self::Tar => "tar",
+            Self::Zip => "zip",
+        }
+    }
+
+    pub fn media_type(self) -> &'static str {
+        match self {
+            Self::Tar => "application/x-tar",
+            Self::Zip => "application/zip",
+        }
+    }
+}
+
+/// A change to a tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Change")]
+pub struct ChangeEvent {
+    /// `created`, `replaced`, `removed` or `renamed`.
+    pub change: String,
+    #[serde(rename = "type")]
+    pub kind: EntryKind,
+    pub path: String,
+    /// The previous path of a renamed entry.
+    pub from: Option<String>,
+    pub id: String,
+    pub size: Option<u64>,
+    pub etag: Option<String>,
+    pub time: Timestamp,
+    /// Pass this as `after` to resume after this change.
+    pub cursor: String,
+}
+
+/// A page of the change feed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ChangesPage")]
+pub struct ChangePage {
+    pub changes: Vec<ChangeEvent>,
+    /// Pass this as `after` to continue.
+    pub next: String,
+    pub more: bool,
+}

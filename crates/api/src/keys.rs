@@ -1,0 +1,125 @@
+//! API keys, temporary tokens and the caller's identity.
+
+use hay_common::ids::{PrincipalId, TenantId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::timestamp::Timestamp;
+
+/// The caller's identity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Whoami {
+    pub principal: PrincipalId,
+    pub tenant: TenantId,
+    pub tenant_name: String,
+    /// Whether the caller is a cluster administrator.
+    pub administrator: bool,
+    /// The user who owns the key, or null for a tenant's own key.
+    pub user: Option<String>,
+    /// Whether the user is a manager of the tenant.
+    pub manager: bool,
+}
+
+/// A key's access level in its tenant's tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Access {
+    Read,
+    Write,
+}
+
+/// Creates a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewKey")]
+#[serde(deny_unknown_fields)]
+pub struct CreateKeyRequest {
+    /// The tenant's name or ID. Default: the caller's tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    pub name: String,
+    pub access: Access,
+    /// The user who will own the key. Omit it for a tenant's own key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// A date or an RFC 3339 timestamp. Default: the key never expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+}
+
+/// Gives a key a new secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Rotation")]
+#[serde(deny_unknown_fields)]
+pub struct RotateKeyRequest {
+    /// Seconds for which the old token remains valid. Default: one day.
+    pub overlap_s: Option<u64>,
+}
+
+/// A key's previous secret, and the time until which it remains valid.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Replaced")]
+pub struct ReplacedSecret {
+    pub access_key_id: Option<String>,
+    #[serde(rename = "good_until")]
+    pub valid_until: Timestamp,
+}
+
+/// An API key, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Key {
+    /// The principal that the key authenticates as.
+    pub id: PrincipalId,
+    pub name: String,
+    /// The user who owns the key, or null for a tenant's own key.
+    pub user: Option<String>,
+    pub access: Access,
+    /// Whether the key has cluster administrator rights.
+    pub administrator: bool,
+    pub created: Timestamp,
+    /// The public ID that identifies the key's secret in signatures.
+    pub access_key_id: Option<String>,
+    /// When the key expires, or null if it never does.
+    pub expires_at: Option<Timestamp>,
+    pub replaced: Vec<ReplacedSecret>,
+}
+
+/// A page of a tenant's keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "KeysPage")]
+pub struct KeyPage {
+    pub tenant: TenantId,
+    pub keys: Vec<Key>,
+    pub next: Option<String>,
+}
+
+/// A new key. Its token is shown only in this response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MadeKey")]
+pub struct CreatedKey {
+    /// The key's principal ID. Null for a user's key, which authenticates as the user.
+    pub id: Option<PrincipalId>,
+    pub tenant: TenantId,
+    pub name: String,
+    pub user: Option<String>,
+    pub access: Access,
+    pub expires_at: Option<Timestamp>,
+    pub access_key_id: String,
+    pub token: String,
+}
+
+/// A key's new secret. The token is shown only in this response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RotatedKey {
+    pub tenant: TenantId,
+    pub name: String,
+    pub access_key_id: String,
+    pub token: String,
+}
+
+/// A temporary token with the access of the key that requested it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Issued")]
+pub struct IssuedToken {
+    pub token: String,
+    pub expires_at: Timestamp,
+}

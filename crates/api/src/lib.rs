@@ -1,0 +1,51 @@
+//! The JSON request and response bodies of the HTTP API (docs/http-api.md).
+//!
+//! The gateway and `hay-http-client` share these types. The OpenAPI document is generated from them, so their
+//! doc comments are its descriptions.
+//!
+//! # Compatibility
+//!
+//! - Released JSON field names and schema names never change. Where the Rust name differs, a `rename`
+//!   attribute gives the released one.
+//! - Requests reject unknown fields, so that the server never ignores a misspelt option.
+//! - Responses ignore unknown fields, so that an older client works with a newer server.
+//! - A field added to a response must be an `Option` or have `#[serde(default)]`, so that a newer client works
+//!   with an older server.
+
+mod audit;
+mod backups;
+mod cluster;
+mod consistency;
+mod error;
+mod files;
+mod jobs;
+mod keys;
+mod namespaces;
+mod policies;
+mod sharing;
+mod status;
+mod tenants;
+mod timestamp;
+mod uploads;
+mod usage;
+mod users;
+mod volumes;
+
+pub use audit::*;
+pub use backups::*;
+pub use cluster::*;
+pub use consistency::*;
+pub use error::*;
+pub use files::*;
+pub use jobs::*;
+pub use keys::*;
+pub use namespaces::*;
+pub use policies::*;
+pub use sharing::*;
+pub use status::*;
+pub use tenants::*;
+pub use timestamp::*;
+pub use uploads::*;
+pub use usage::*;
+pub use users::*;
+pub use volumes::*;

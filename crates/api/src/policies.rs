@@ -1,0 +1,133 @@
+//! Per-directory policies for chunking and encryption, and master keys.
+
+use hay_common::chunking::Chunking;
+use hay_common::encryption::Encryption;
+use hay_common::ids::TenantId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::timestamp::Timestamp;
+
+/// A directory's chunking policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ChunkedDirectory")]
+pub struct DirectoryChunking {
+    pub path: String,
+    pub chunking: Chunking,
+    pub since: Timestamp,
+}
+
+/// The effective chunking policy at a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HowCut")]
+pub struct EffectiveChunking {
+    pub path: String,
+    pub chunking: Chunking,
+    /// The directory that sets the policy, or null if none does.
+    #[serde(rename = "said_of")]
+    pub set_on: Option<String>,
+    /// Every chunking policy set in the tree.
+    pub directories: Vec<DirectoryChunking>,
+}
+
+/// Sets a directory's chunking policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewChunking")]
+#[serde(deny_unknown_fields)]
+pub struct SetChunkingRequest {
+    pub path: String,
+    /// The new policy, or null to inherit it from the parent directory.
+    pub chunking: Option<Chunking>,
+}
+
+/// A directory's encryption policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EncryptedDirectory")]
+pub struct DirectoryEncryption {
+    pub path: String,
+    pub encryption: Encryption,
+    pub since: Timestamp,
+}
+
+/// The effective encryption policy at a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HowEncrypted")]
+pub struct EffectiveEncryption {
+    pub path: String,
+    pub encryption: Encryption,
+    /// The directory that sets the policy, or null if none does.
+    #[serde(rename = "said_of")]
+    pub set_on: Option<String>,
+    /// Every encryption policy set in the tree.
+    pub directories: Vec<DirectoryEncryption>,
+}
+
+/// Sets a directory's encryption policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewEncryption")]
+#[serde(deny_unknown_fields)]
+pub struct SetEncryptionRequest {
+    pub path: String,
+    /// The new policy, or null to inherit it from the parent directory.
+    pub encryption: Option<Encryption>,
+}
+
+/// A tree that has encryption policies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EncryptedTree")]
+pub struct TreeEncryption {
+    pub tenant: TenantId,
+    pub name: String,
+    pub directories: Vec<DirectoryEncryption>,
+}
+
+/// A master key that wraps at least one secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MasterKey {
+    pub name: String,
+    /// Number of secrets wrapped with this key. The key must be kept while any remain.
+    pub secrets: u64,
+    /// Why the responding gateway cannot use the key. Null if it can, or if the key is declared lost.
+    pub problem: Option<String>,
+    /// Whether the gateway's `--lost-master-keys` names the key.
+    // `None` from older gateways, which do not check their keys.
+    #[serde(default)]
+    #[schemars(with = "bool", !default)]
+    pub lost: Option<bool>,
+}
+
+/// The encryption policies of all trees, and the master keys in use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EncryptionStatus {
+    pub trees: Vec<TreeEncryption>,
+    /// Whether the list of trees is truncated.
+    pub more: bool,
+    pub master_keys: Vec<MasterKey>,
+    /// Number of deleted tenants' secrets that other tenants still need for imported files. They are removed
+    /// in the background.
+    pub retired_secrets: u64,
+}
+
+/// The result of rewrapping all secrets with the newest master key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Rotated")]
+pub struct MasterKeyRotation {
+    pub master_key: String,
+    /// Number of secrets rewrapped with `master_key`.
+    pub rewrapped: u64,
+    /// Number of secrets that were already wrapped with `master_key`.
+    pub unchanged: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn master_key_parses_from_older_and_newer_servers() {
+        let expected = MasterKey { name: "a".to_owned(), secrets: 2, problem: None, lost: None };
+        for body in [r#"{"name":"a","secrets":2}"#, r#"{"name":"a","secrets":2,"added_later":[1]}"#] {
+            assert_eq!(serde_json::from_str::<MasterKey>(body).unwrap(), expected, "{body}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Tenants and their quotas.
+
+use hay_common::ids::TenantId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::timestamp::Timestamp;
+
+/// A quota. Null fields mean unlimited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Quota {
+    pub hard_bytes: Option<u64>,
+    pub soft_bytes: Option<u64>,
+    pub hard_objects: Option<u64>,
+    pub soft_objects: Option<u64>,
+}
+
+/// The usage and quota of a tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TreeUsage {
+    /// The name of the tenant or shared namespace.
+    pub name: String,
+    /// Total size of the files. Duplicate files each count in full.
+    pub logical_bytes: u64,
+    pub files: u64,
+    pub directories: u64,
+    /// Bytes of uploads in progress.
+    pub uploading_bytes: u64,
+    pub quota: Quota,
+    /// A warning for each exceeded soft limit.
+    pub warnings: Vec<String>,
+}
+
+/// A tenant's usage and quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Usage")]
+pub struct TenantUsage {
+    pub tenant: TenantId,
+    #[serde(flatten)]
+    pub usage: TreeUsage,
+}
+
+/// A tenant, with its usage and quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Tenant {
+    #[serde(rename = "tenant")]
+    pub id: TenantId,
+    #[serde(flatten)]
+    pub usage: TreeUsage,
+    pub created: Timestamp,
+    /// When the tenant was deleted, while its files are still being removed. Otherwise null.
+    pub deleted: Option<Timestamp>,
+    /// When the tenant was suspended, or null if it is active.
+    pub suspended: Option<Timestamp>,
+}
+
+/// A page of tenants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TenantsPage")]
+pub struct TenantPage {
+    pub tenants: Vec<Tenant>,
+    pub next: Option<String>,
+}
+
+/// A deleted tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Deleted")]
+pub struct DeletedTenant {
+    pub id: TenantId,
+}
+
+/// Creates a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewTenant")]
+#[serde(deny_unknown_fields)]
+pub struct CreateTenantRequest {
+    pub name: String,
+}
+
+/// Renames a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewName")]
+#[serde(deny_unknown_fields)]
+pub struct RenameTenantRequest {
+    pub name: String,
+}
+
+/// A quota. Omitted or null fields mean unlimited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewQuota")]
+#[serde(deny_unknown_fields)]
+pub struct SetQuotaRequest {
+    pub hard_bytes: Option<u64>,
+    pub soft_bytes: Option<u64>,
+    pub hard_objects: Option<u64>,
+    pub soft_objects: Option<u64>,
+}

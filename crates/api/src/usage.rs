@@ -1,0 +1,174 @@
+//! Usage reports, charges and references to contents.
+
+use std::collections::BTreeMap;
+
+use hay_common::charging::Charging;
+use hay_common::ids::{CopyId, TenantId, VolumeId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::timestamp::Timestamp;
+
+/// Usage over a period, rounded down to integers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Used")]
+pub struct PeriodUsage {
+    pub stored_byte_hours: u128,
+    pub charged_byte_hours: u128,
+    /// Size of the tenant's files at the end of the period.
+    pub bytes: u64,
+    pub files: u64,
+    /// Bytes imported from other tenants.
+    pub shared_in_bytes: u64,
+    /// Bytes imported by other tenants.
+    pub shared_out_bytes: u64,
+}
+
+/// Usage on one day in UTC.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "UsedDay")]
+pub struct DailyUsage {
+    pub day: String,
+    #[serde(flatten)]
+    pub usage: PeriodUsage,
+}
+
+// Written by hand because serde cannot deserialize a `u128` inside a flattened field.
+impl<'de> Deserialize<'de> for DailyUsage {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Flat {
+            day: String,
+            stored_byte_hours: u128,
+            charged_byte_hours: u128,
+            bytes: u64,
+            files: u64,
+            shared_in_bytes: u64,
+            shared_out_bytes: u64,
+        }
+        let flat = Flat::deserialize(deserializer)?;
+        let usage = PeriodUsage {
+            stored_byte_hours: flat.stored_byte_hours,
+            charged_byte_hours: flat.charged_byte_hours,
+            bytes: flat.bytes,
+            files: flat.files,
+            shared_in_bytes: flat.shared_in_bytes,
+            shared_out_bytes: flat.shared_out_bytes,
+        };
+        Ok(Self { day: flat.day, usage })
+    }
+}
+
+/// A tenant's usage report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UsageReport {
+    pub tenant: TenantId,
+    /// The tenant's name, or null if the tenant has been deleted and fully removed.
+    pub name: Option<String>,
+    pub charging: Charging,
+    pub from: String,
+    pub to: String,
+    pub days: Vec<DailyUsage>,
+    /// The total over all days, summed before rounding.
+    pub total: PeriodUsage,
+}
+
+/// The charging policy and the state of its calculation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HowCharged")]
+pub struct ChargingStatus {
+    pub charging: Charging,
+    /// The policy applied until the next calculation finishes.
+    pub in_force: Charging,
+    /// Time of the last calculation.
+    #[serde(rename = "reckoned")]
+    pub calculated_at: Option<Timestamp>,
+    /// Whether a calculation is running.
+    #[serde(rename = "reckoning")]
+    pub calculating: bool,
+}
+
+/// Sets the charging policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewCharging")]
+#[serde(deny_unknown_fields)]
+pub struct SetChargingRequest {
+    pub charging: Charging,
+}
+
+/// A page of a file's content hashes, one per chunk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FileContents")]
+pub struct ContentHashPage {
+    pub contents: Vec<String>,
+    pub next: Option<String>,
+}
+
+/// A content and the tenants that reference it. The first three fields are the columns of `content_refs`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Content {
+    pub content_hash: String,
+    pub ref_count: u64,
+    /// Reference counts, keyed by `tenant:NAME` or by a shared namespace's path.
+    pub tenant_refs: BTreeMap<String, u64>,
+    pub size: u32,
+    pub charging: Charging,
+    /// Bytes charged to each tenant or namespace.
+    pub charged_bytes: BTreeMap<String, u64>,
+    pub copies: Vec<ContentCopy>,
+}
+
+/// A stored copy of a content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Copy")]
+pub struct ContentCopy {
+    pub id: CopyId,
+    /// The volume that holds the copy, or null while it is staged in the filer.
+    pub volume: Option<VolumeId>,
+    pub stored_bytes: u32,
+    /// `live`, `condemned` (marked for deletion) or `damaged`.
+    pub state: String,
+    /// The tenants and namespaces that use this copy.
+    pub tenants: Vec<String>,
+}
+
+/// A content that one tenant imported from another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SharedContent {
+    pub content_hash: String,
+    pub size: u32,
+    /// The ID of the other tenant, or of the shared namespace.
+    pub tenant: TenantId,
+    /// `explicit` if the share names tenants, `public` if it does not, or `consortium` for a shared
+    /// namespace.
+    pub share_type: String,
+    pub since: Timestamp,
+}
+
+/// A page of contents exchanged through shares.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SharedContents")]
+pub struct SharedContentPage {
+    pub contents: Vec<SharedContent>,
+    pub next: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn daily_usage_round_trips_beyond_64_bits() {
+        let usage = PeriodUsage {
+            stored_byte_hours: (1 << 65) + 1,
+            charged_byte_hours: 2,
+            bytes: 3,
+            files: 4,
+            shared_in_bytes: 5,
+            shared_out_bytes: 6,
+        };
+        let day = DailyUsage { day: "2026-01-31".to_owned(), usage };
+        let text = serde_json::to_string(&day).unwrap();
+        assert_eq!(serde_json::from_str::<DailyUsage>(&text).unwrap(), day);
+    }
+}

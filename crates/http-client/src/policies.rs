@@ -1,0 +1,55 @@
+//! Encryption and chunking policies.
+
+use hay_api as api;
+use hay_common::chunking::Chunking;
+use hay_common::encryption::Encryption;
+use http::Method;
+
+use super::client::Client;
+use super::error::ApiError;
+use super::routes;
+use crate::remote::{RemotePath, encode_query};
+
+impl Client {
+    /// Returns the encryption policy that applies to a path.
+    pub async fn encryption(&self, path: &RemotePath) -> Result<api::EffectiveEncryption, ApiError> {
+        let route = format!("{}?path={}", routes::ENCRYPTION, encode_query(path.as_str()));
+        self.json(Method::GET, &route).await
+    }
+
+    /// Sets a directory's encryption policy. `None` inherits the parent's.
+    pub async fn set_encryption(
+        &self,
+        path: &RemotePath,
+        encryption: Option<Encryption>,
+    ) -> Result<api::EffectiveEncryption, ApiError> {
+        let request = api::SetEncryptionRequest { path: path.absolute(), encryption };
+        self.mutate_with(Method::PUT, routes::ENCRYPTION, &request).await
+    }
+
+    /// Returns the chunking policy that applies to a path.
+    pub async fn chunking(&self, path: &RemotePath) -> Result<api::EffectiveChunking, ApiError> {
+        let route = format!("{}?path={}", routes::CHUNKING, encode_query(path.as_str()));
+        self.json(Method::GET, &route).await
+    }
+
+    /// Sets a directory's chunking policy. `None` inherits the parent's.
+    pub async fn set_chunking(
+        &self,
+        path: &RemotePath,
+        chunking: Option<Chunking>,
+    ) -> Result<api::EffectiveChunking, ApiError> {
+        let request = api::SetChunkingRequest { path: path.absolute(), chunking };
+        self.mutate_with(Method::PUT, routes::CHUNKING, &request).await
+    }
+
+    /// Returns the cluster's encryption policies and the master keys still in use.
+    pub async fn encryption_status(&self) -> Result<api::EncryptionStatus, ApiError> {
+        self.json(Method::GET, &format!("{}/status", routes::ENCRYPTION)).await
+    }
+
+    /// Rewraps all encryption secrets with the newest master key.
+    pub async fn rotate_master_key(&self) -> Result<api::MasterKeyRotation, ApiError> {
+        self.mutate(Method::POST, &format!("{}/rotate", routes::ENCRYPTION)).await
+    }
+}

@@ -1,0 +1,94 @@
+//! Paginated consistency checks between volumes and the filer's metadata, for administrators.
+
+use std::sync::Arc;
+
+use hay_api as api;
+use hay_client::filer::Unread;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
+use http::StatusCode;
+
+use super::admin::{find_volume, volume_id};
+use super::table::{AccessLevel, Operation, Parameter, handler};
+use crate::app::App;
+use crate::auth::Authenticated;
+use crate::reply::{self, HttpError, Reply};
+use crate::request::query::Query;
+
+pub(super) fn operations() -> Vec<Operation> {
+    let from = Parameter::text("from", "The previous page's `next`.");
+    vec![
+        Operation::get("/api/nfs/volumes/{volume}/records", "compareVolume", AccessLevel::Administrator)
+            .handler(handler!(call => volume(call.app, &call.caller, (call.params.0, call.query()), false)))
+            .json_response::<api::VolumeCheck>(200)
+            .summary("Checks a page of a sealed volume's needles against the filer's metadata.")
+            .query([from])
+            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
+        Operation::post("/api/nfs/volumes/{volume}/records", "removeStrays", AccessLevel::Administrator)
+            .handler(handler!(call => volume(call.app, &call.caller, (call.params.0, call.query()), true)))
+            .json_response::<api::VolumeCheck>(200)
+            .summary("Checks a page of a sealed volume's needles, and deletes orphans older than two days.")
+            .query([from])
+            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
+        Operation::get("/api/nfs/contents", "tryContents", AccessLevel::Administrator)
+            .handler(handler!(call => contents(call.app, &call.caller, call.query())))
+            .json_response::<api::ContentsCheck>(200)
+            .summary("Checks that a page of referenced contents is readable.")
+            .query([Parameter::text("after", "The previous page's `next`: a content hash.")]),
+    ]
+}
+
+/// Checks a sealed volume's needles against the metadata, starting at `from=`. With `remove`, deletes the
+/// orphans.
+pub(super) async fn volume(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    (id, query): (&str, Option<&str>),
+    remove: bool,
+) -> Result<Reply, HttpError> {
+    let by = app.administrator(caller).await?.principal.id;
+    let id = volume_id(id)?;
+    let query = Query::parse(query)?;
+    find_volume(app, id).await?;
+    if remove {
+        tracing::info!(%by, volume = %id, "orphan needle removal requested");
+    }
+    let checked = app.deps.filer.check_volume(id, query.text("from"), remove).await?;
+    let result = api::VolumeCheck {
+        volume: id,
+        needles: checked.needles,
+        orphans: api::OrphanCount(checked.strays),
+        orphan_bytes: checked.stray_bytes,
+        recent: checked.young,
+        removed: checked.removed,
+        problem: Some(checked.problem).filter(|problem| !problem.is_empty()),
+        next: checked.next,
+    };
+    Ok(reply::json(StatusCode::OK, &result))
+}
+
+/// Checks that the contents following `after=` are readable.
+pub(super) async fn contents(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    query: Option<&str>,
+) -> Result<Reply, HttpError> {
+    app.administrator(caller).await?;
+    let query = Query::parse(query)?;
+    let hash = |text: &str| text.parse::<ContentHash>();
+    let after = query.text("after").map(hash).transpose();
+    let after = after.map_err(|error| Failure::new(ErrorCode::InvalidArgument, error.to_string()))?;
+    let checked = app.deps.filer.check_contents(after).await?;
+    let unread = |copy: Unread| api::UnreadableCopy {
+        hash: copy.hash.to_string(),
+        volume: copy.volume,
+        lost: copy.lost,
+        problem: copy.problem,
+    };
+    let result = api::ContentsCheck {
+        copies: checked.copies,
+        unreadable: checked.unread.into_iter().map(unread).collect(),
+        next: checked.next.map(|hash| hash.to_string()),
+    };
+    Ok(reply::json(StatusCode::OK, &result))
+}

@@ -1,0 +1,134 @@
+//! Routes for operators: health, readiness, metrics and the OpenAPI document.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_api as api;
+use hay_common::error::ErrorCode;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
+use metrics::{counter, gauge};
+
+use crate::app::App;
+use crate::auth::Authenticated;
+use crate::openapi::openapi;
+
+use super::table::{AccessLevel, Handler, Operation, handler};
+use crate::meters::RouteLabel;
+use crate::reply::{self, HttpError, Reply, ReplyBody};
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::get("/api/nfs/openapi.json", "getOpenapi", AccessLevel::Authenticated)
+            .handler(handler!(call => document(call.app, &call.caller)))
+            .binary_response("application/json", [200])
+            .summary("Returns this document."),
+        Operation::get("/healthz", "getHealth", AccessLevel::Public)
+            .handler(Handler::Public(|_, _| Box::pin(async { Ok(health()) })))
+            .binary_response("text/plain", [200])
+            .summary("Returns 200 while the process is running.")
+            .label(RouteLabel::Operations),
+        Operation::get("/readyz", "getReadiness", AccessLevel::Public)
+            .handler(Handler::Public(|app, _| Box::pin(async { Ok(ready(app).await) })))
+            .json_response::<api::Readiness>(200)
+            .json_response::<api::Readiness>(503)
+            .summary("Returns 200 when every role is ready, otherwise 503.")
+            .label(RouteLabel::Operations),
+        Operation::get("/metrics", "getMetrics", AccessLevel::Administrator)
+            .handler(Handler::Public(|app, _| Box::pin(metrics(app))))
+            .binary_response("text/plain", [200])
+            .summary("Returns Prometheus metrics. A gateway can be configured to serve them without a token.")
+            .label(RouteLabel::Operations),
+    ]
+}
+
+/// A role that does not respond within this time is reported as not ready.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a readiness result is cached.
+const READINESS_CACHE_TTL: Duration = Duration::from_millis(250);
+
+/// Serves the OpenAPI document.
+async fn document(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
+    app.whoami(caller).await?;
+    let mut reply = Response::new(ReplyBody::full(Bytes::from_static(openapi().as_bytes())));
+    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(reply)
+}
+
+/// Liveness check: any response shows that the process is running.
+pub(super) fn health() -> Reply {
+    reply::text(StatusCode::OK, "text/plain; charset=utf-8", "ok\n".into())
+}
+
+/// Returns 200 if every role is ready, otherwise 503 with the reasons. No token is required, because the
+/// reasons name no tenant or file.
+pub(super) async fn ready(app: &Arc<App>) -> Reply {
+    let not_ready = cached_reasons(app).await;
+    let status = if not_ready.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    reply::json(status, &api::Readiness { ready: not_ready.is_empty(), not_ready })
+}
+
+/// Caches the reasons for [`READINESS_CACHE_TTL`]. The route is unauthenticated, so it must put little load on the
+/// roles.
+async fn cached_reasons(app: &App) -> Vec<(String, String)> {
+    let mut cached = app.readiness.lock().await;
+    let now = app.deps.clock.monotonic();
+    if let Some((at, not_ready_reasons)) = cached.as_ref()
+        && now.saturating_sub(*at) < READINESS_CACHE_TTL
+    {
+        return not_ready_reasons.clone();
+    }
+    let not_ready_reasons = not_ready_reasons(app).await;
+    *cached = Some((app.deps.clock.monotonic(), not_ready_reasons.clone()));
+    not_ready_reasons
+}
+
+/// Returns each role that is not ready, with the reason.
+pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    let filer = async {
+        match app.deps.filer.status().await {
+            Ok(status) => status.not_ready.map_or(Ok(()), Err),
+            Err(failure) => Err(failure.message),
+        }
+    };
+    let master = async {
+        app.deps.master.ready()?;
+        match app.deps.master.cluster_status().await {
+            Ok(status) => status.not_ready.map_or(Ok(()), Err),
+            Err(failure) => Err(failure.message),
+        }
+    };
+    let mut record = |role: &str, result: Result<Result<(), String>, _>| match result {
+        Ok(Ok(())) => {}
+        Ok(Err(reason)) => found.push((role.to_owned(), reason)),
+        Err(tokio::time::error::Elapsed { .. }) => found.push((role.to_owned(), "not responding".to_owned())),
+    };
+    record("filer", tokio::time::timeout(READINESS_TIMEOUT, filer).await);
+    record("master", tokio::time::timeout(READINESS_TIMEOUT, master).await);
+    for (role, check) in &app.deps.ready {
+        record(role, tokio::time::timeout(READINESS_TIMEOUT, check()).await);
+    }
+    found
+}
+
+/// Renders the metrics in the Prometheus text format.
+pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
+    gauge!("hay_gateway_buffer_bytes").set((app.buffers.held() + app.partial_headers.held()) as f64);
+    gauge!("hay_gateway_buffer_peak_bytes").set((app.buffers.peak() + app.partial_headers.peak()) as f64);
+    gauge!("hay_gateway_set_aside_bytes").set(app.uploads.spilled_bytes() as f64);
+    counter!("hay_gateway_set_aside_total").absolute(app.uploads.spill_count());
+    let in_flight = app.config.requests_max.saturating_sub(app.requests.available_permits());
+    let receiving = app.config.bodies_max.saturating_sub(app.bodies.available_permits());
+    app.meters.requests.set((in_flight + receiving) as f64);
+    let handle = app.deps.metrics.clone();
+    let text = tokio::task::spawn_blocking(move || {
+        hay_common::process::observe();
+        hay_common::metric_catalog::annotate(&handle.render())
+    })
+    .await
+    .map_err(|_| HttpError::new(ErrorCode::Internal, "cannot render the metrics"))?;
+    Ok(reply::text(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text))
+}

@@ -1,0 +1,58 @@
+//! The route that lists the background jobs of the master, the filer and every volume server.
+
+use futures::StreamExt;
+use hay_api::{BackgroundJobs, ServerJobs};
+use hay_client::members::GroupMember;
+use hay_common::error::Failure;
+use hay_common::jobs::BackgroundJob;
+use http::StatusCode;
+
+use super::table::{AccessLevel, Call, Operation, handler};
+use crate::app::App;
+use crate::limits::{JOB_STATUS_CALLS_MAX, JOB_STATUS_TIMEOUT};
+use crate::reply::{self, HttpError, Reply};
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::get("/api/nfs/jobs/background", "listBackgroundJobs", AccessLevel::Administrator)
+            .handler(handler!(call => list(call)))
+            .json_response::<BackgroundJobs>(200)
+            .summary("Lists the background jobs of one master, one filer and every volume server."),
+    ]
+}
+
+async fn list(Call { app, caller, .. }: Call<'_>) -> Result<Reply, HttpError> {
+    app.administrator(&caller).await?;
+    let (cluster, filer) = tokio::join!(app.deps.master.cluster_status(), app.deps.filer.status());
+    let nodes = cluster.iter().flat_map(|status| &status.nodes);
+    let calls: Vec<_> = nodes.map(|node| volume_server(app, node.address.clone(), node.alive)).collect();
+    let mut servers = vec![
+        group("master", cluster.map(|status| (status.masters, status.background_jobs))),
+        group("filer", filer.map(|status| (status.filers, status.background_jobs))),
+    ];
+    servers.extend(futures::stream::iter(calls).buffered(JOB_STATUS_CALLS_MAX).collect::<Vec<_>>().await);
+    Ok(reply::json(StatusCode::OK, &BackgroundJobs { servers }))
+}
+
+fn group(role: &str, status: Result<(Vec<GroupMember>, Vec<BackgroundJob>), Failure>) -> ServerJobs {
+    let leader = status.iter().flat_map(|(members, _)| members).find(|member| member.leader);
+    let address = leader.map(|member| member.address.clone()).filter(|address| !address.is_empty());
+    server_jobs(role, address, status.map(|(_, jobs)| jobs).map_err(|failure| failure.message))
+}
+
+async fn volume_server(app: &App, address: String, is_alive: bool) -> ServerJobs {
+    let jobs = if is_alive {
+        match tokio::time::timeout(JOB_STATUS_TIMEOUT, app.deps.volumes.status(&address)).await {
+            Ok(status) => status.map(|status| status.background_jobs).map_err(|failure| failure.message),
+            Err(_) => Err(format!("no response within {} s", JOB_STATUS_TIMEOUT.as_secs())),
+        }
+    } else {
+        Err("the server is down; see `hay cluster status`".to_owned())
+    };
+    server_jobs("volume", Some(address), jobs)
+}
+
+fn server_jobs(role: &str, address: Option<String>, jobs: Result<Vec<BackgroundJob>, String>) -> ServerJobs {
+    let error = jobs.as_ref().err().cloned();
+    ServerJobs { role: role.to_owned(), address, jobs: jobs.unwrap_or_default(), error }
+}
